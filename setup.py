@@ -20,7 +20,7 @@ VERSIONS = runpy.run_path(str(ROOT / "flightmode" / "version.py"))
 VERSION = VERSIONS["version_from_source"](ROOT)
 FAILED = """
 Flightmode's proxy and fence did not compile: cargo's message is above. They need a C compiler and
-Rust 1.85 or newer. To manage servers from this machine, you need neither of them here:
+Rust 1.100 or newer. To manage servers from this machine, you need neither of them here:
 put FLIGHTMODE_RUST=no in front of the install command, and a server compiles them later.
 """
 

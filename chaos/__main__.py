@@ -78,7 +78,7 @@ def torment(
     try:
         with none_to_look_for():
             asyncio.run(torture.interruptible())
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         console.print("interrupted; the history so far is kept")
         sys.exit(_INTERRUPTED)
     except FlightmodeError as error:

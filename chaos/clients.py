@@ -228,7 +228,7 @@ class Clients:
     async def _open(self, node: str, conninfo: str, deadline_s: float) -> DeadlineConnection | None:
         try:
             return await DeadlineConnection.open(node, conninfo, deadline_s=deadline_s)
-        except (psycopg.Error, TimeoutError, OSError):
+        except psycopg.Error, TimeoutError, OSError:
             return None
 
     async def _primary(self, within_s: float) -> DeadlineConnection:

@@ -153,7 +153,7 @@ class DirectWorkload:
         try:
             async with self._logins[node]:
                 return await DeadlineConnection.open(node, self._nodes[node], deadline_s=CONNECT_DEADLINE_S)
-        except (psycopg.Error, TimeoutError):
+        except psycopg.Error, TimeoutError:
             return None
 
     async def _run_client(self, client: int) -> None:

@@ -79,7 +79,7 @@ class PrimaryFinder:
                 try:
                     link = link or await DeadlineConnection.open(node, conninfo, deadline_s=PROBE_DEADLINE_S)
                     self._record_probe_result(node, await read_write_timeline(link))
-                except (psycopg.Error, TimeoutError):
+                except psycopg.Error, TimeoutError:
                     await close_if_open(link)
                     link = None
                 await asyncio.sleep(PROBE_EVERY_S)

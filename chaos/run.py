@@ -227,7 +227,7 @@ class Run:
         try:
             async with session.get(f"{api_url(self._stage.cluster.config, name)}/health") as answer:
                 return answer.status == 200
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return False
 
     # ---------------------------------------------------------------- what the store says

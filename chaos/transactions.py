@@ -48,7 +48,7 @@ class Attempt:
     what: What
     query: str
     values: Sequence[object] = ()
-    read: Callable[["Attempt", list[Rows]], None] | None = None
+    read: Callable[[Attempt, list[Rows]], None] | None = None
     """Takes what the statements returned, result by result, without the last (`WHO`)."""
     sequence: int | None = None
     key: int | None = None

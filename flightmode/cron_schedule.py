@@ -35,7 +35,7 @@ def cron_schedule_problem(schedule: str) -> str:
         next(CronSim(expression, datetime(2000, 1, 1, tzinfo=ZoneInfo("UTC"))))
     except CronSimError as wrong:
         return f"its {str(wrong).removeprefix('Bad ')} is not valid"
-    except (StopIteration, ValueError, TypeError, AssertionError):
+    except StopIteration, ValueError, TypeError, AssertionError:
         # cronsim's parser trips over a few mixtures, like `1L/2`.
         return "it is never due"
     return ""

@@ -13,7 +13,6 @@ from typing import Any, Self
 import aiohttp
 
 from flightmode.errors import FlightmodeError
-from flightmode.timeouts import limit_time
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +78,7 @@ class NodeApiClient:
             if self._read_token is not None:
                 headers["Authorization"] = f"Bearer {self._read_token()}"
             request = self._session.request(method, url, data=body, headers=headers, ssl=self._get_tls())
-            async with limit_time(within_s), request as reply:
+            async with asyncio.timeout(within_s), request as reply:
                 return NodeReply(reply.status, await reply.read(), "" if reply.status < 300 else f"HTTP {reply.status}")
         except (aiohttp.ClientError, OSError, ValueError, FlightmodeError) as failure:
             return NodeReply(0, b"", str(failure) or "no answer in time")

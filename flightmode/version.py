@@ -12,11 +12,11 @@ import time
 from pathlib import Path
 
 # pip runs this file before it reads `requires-python`, so an old Python must be able to parse it.
-if sys.version_info < (3, 11):  # noqa: UP036
+if sys.version_info < (3, 14):
     sys.exit(
-        f"Flightmode needs Python 3.11 or newer, and this is {sys.version.split()[0]}.\n"
+        f"Flightmode needs Python 3.14 or newer, and this is {sys.version.split()[0]}.\n"
         "uv fetches one for you (on a Mac: brew install uv). In Flightmode's directory, type:\n"
-        "  uv tool install --python '>=3.11' ."
+        "  uv tool install --python 3.14 ."
     )
 
 NEXT = "0.4.0"

@@ -47,11 +47,10 @@ install_packages() { # install_packages PACKAGE…
 
 # ------------------------------------------------------------------ what verbs need
 
-# Hosts run this one, whatever else is on the PATH.
-PYTHON=/usr/bin/python3
+PYTHON=$(PATH=${PATH#"$VENV/bin:"} python3.14 -c 'import sys; print(sys.executable)' 2>/dev/null || true)
 
 python_works() {
-    "$PYTHON" -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+    "$PYTHON" -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 14))' 2>/dev/null
 }
 
 venv_fits() { [ "$VENV/bin/python" -ef "$PYTHON" ] && [ -x "$VENV/bin/pip" ]; }

@@ -77,7 +77,7 @@ class Tally:
     misleading: list[str] = field(default_factory=list)
     """A second alert for one outage, or a message during it that said that all is well."""
 
-    def add(self, other: "Tally") -> None:
+    def add(self, other: Tally) -> None:
         self.hours += other.hours
         self.faults += other.faults
         self.outages += other.outages

@@ -28,7 +28,7 @@ class Client:
         network: Network,
         history: History,
         dice: Random,
-        rows: "count[int]",
+        rows: count[int],
     ) -> None:
         self._host = network.hosts[host]
         self._servers = servers

@@ -12,9 +12,7 @@ from copy import copy
 from dataclasses import Field, fields, is_dataclass, make_dataclass
 from operator import attrgetter
 from types import ModuleType
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _values: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 
@@ -46,7 +44,7 @@ def _thaw(kind: Any) -> None:
         _values[kind] = attrgetter(*(name for name, _, _ in own))
 
 
-def _replace(value: T, /, **changes: Any) -> T:
+def _replace[T](value: T, /, **changes: Any) -> T:
     """As `dataclasses.replace`."""
     kind = type(value)
     if kind not in _values:

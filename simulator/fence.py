@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
-from typing import TypeVar
 
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.port import FenceEvent, FenceReport, FenceStartRequest, PrimaryFenced
@@ -15,13 +14,11 @@ from simulator.processes import PRIMARY, STARTING
 
 _PATIENCE_S = 1.0
 
-T = TypeVar("T")
-
 
 class WatchedFence(MemoryFence):
     """Tells of each end of a permission in the instant in which it happens."""
 
-    def __init__(self, process: "FenceProcess") -> None:
+    def __init__(self, process: FenceProcess) -> None:
         self._process = process
         clock, name = process.host.clock, process.host.name
         super().__init__(clock.now_s, clock.wall_s, process.server, name)
@@ -74,7 +71,7 @@ class FenceProcess:
         """When this process of it was started, in the world's time."""
         self._armed: float | None = None
 
-    def _new(self) -> "WatchedFence":
+    def _new(self) -> WatchedFence:
         return WatchedFence(self)
 
     @property
@@ -143,11 +140,11 @@ class SimFence:
         self._gate = gate
         self._extended = extended
 
-    async def _ask(self, act: str, does: Callable[[MemoryFence], Awaitable[T]]) -> T:
+    async def _ask[T](self, act: str, does: Callable[[MemoryFence], Awaitable[T]]) -> T:
         await self._process.host.loop.sleep(0.0002)
         return await self._answer(act, does)
 
-    async def _answer(self, act: str, does: Callable[[MemoryFence], Awaitable[T]]) -> T:
+    async def _answer[T](self, act: str, does: Callable[[MemoryFence], Awaitable[T]]) -> T:
         await self._gate()
         process, loop = self._process, self._process.host.loop
         fate = process.server.answers.fate(act, _PATIENCE_S)

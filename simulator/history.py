@@ -6,7 +6,6 @@ really told.  `at_s` is the simulation's time, the same for all nodes.
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
 
@@ -482,7 +481,6 @@ Fact = (
     | WitnessTrimmed
     | StandbyWalChanged
 )
-F = TypeVar("F")
 
 
 @dataclass
@@ -499,6 +497,6 @@ class History:
         """A line of the story."""
         self.story.append((at_s, who, what))
 
-    def of(self, kind: type[F]) -> Iterator[F]:
+    def of[F](self, kind: type[F]) -> Iterator[F]:
         """The facts of this kind, in order."""
         return (fact for fact in self.facts if isinstance(fact, kind))

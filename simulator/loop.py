@@ -11,9 +11,7 @@ from collections.abc import Callable
 from contextvars import Context
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, TypeVarTuple, Unpack, cast
-
-Ts = TypeVarTuple("Ts")
+from typing import Any, Unpack, cast
 
 
 class Deadlock(RuntimeError):
@@ -69,7 +67,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self.now_s
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[Unpack[Ts]], object],
@@ -80,7 +78,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         heappush(self._timers, timer)
         return timer  # type: ignore[return-value]
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[Unpack[Ts]], object],
@@ -91,7 +89,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         heappush(self._timers, timer)
         return timer  # type: ignore[return-value]
 
-    def call_soon(
+    def call_soon[*Ts](
         self,
         callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
@@ -100,7 +98,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._due.append((callback, args, context))
         return _FOR_GOOD  # type: ignore[return-value]
 
-    def after(self, delay_s: float, act: Callable[[Unpack[Ts]], object], *args: *Ts) -> None:
+    def after[*Ts](self, delay_s: float, act: Callable[[Unpack[Ts]], object], *args: *Ts) -> None:
         """As `call_later`, for good: most timers of a run are never taken back."""
         heappush(self._timers, [self.now_s + delay_s, next(self._order), act, args, None])
 
@@ -134,7 +132,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     callback(*args)
                 else:
                     context.run(callback, *args)
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:
                 message = f"Exception in callback {callback!r}"

@@ -169,7 +169,7 @@ class SimNode:
         self._task = asyncio.get_running_loop().create_task(self.agent.run())
         self._task.add_done_callback(self._agent_ended)
 
-    def _agent_ended(self, task: "asyncio.Task[None]") -> None:
+    def _agent_ended(self, task: asyncio.Task[None]) -> None:
         if self._task is task:
             self._task = None
         if task.cancelled() or task.exception() is None:

@@ -40,7 +40,7 @@ class WalTarget(Protocol):
 class Receiver:
     """The standby's side of a connection."""
 
-    def __init__(self, server: "Streaming", source: str) -> None:
+    def __init__(self, server: Streaming, source: str) -> None:
         self.server = server
         self.name = server.name
         self.source = source
@@ -75,7 +75,7 @@ class Receiver:
         if self.sender is None:
             self.end()
 
-    def accepted(self, sender: "Sender", histories: dict[int, TimelineHistory], timeline: int) -> None:
+    def accepted(self, sender: Sender, histories: dict[int, TimelineHistory], timeline: int) -> None:
         """The connection stands; its first act is to fetch the history files."""
         if self.ended or self.server.receiver is not self or self.server.data is None:
             sender.end()
@@ -163,7 +163,7 @@ class Receiver:
 class Sender:
     """The primary's side: one walsender."""
 
-    def __init__(self, server: "Streaming", receiver: WalTarget, start: Lsn) -> None:
+    def __init__(self, server: Streaming, receiver: WalTarget, start: Lsn) -> None:
         self.server = server
         self.receiver = receiver
         self.name = receiver.name

@@ -2,13 +2,11 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import fields, replace
-from typing import TypeVar
 
 from simulator.conditions import fair
 from simulator.fault import Fault
 from simulator.run import Plan, run
 
-T = TypeVar("T")
 _RUNS = 300
 """The most runs that shrinking a plan may take."""
 
@@ -26,7 +24,7 @@ def first_broken(plan: Plan) -> str | None:
     return violations[0].invariant if violations else None
 
 
-def smaller(whole: T, simpler: Callable[[T], Iterator[T]], fails: Callable[[T], bool], *, runs: int = _RUNS) -> T:
+def smaller[T](whole: T, simpler: Callable[[T], Iterator[T]], fails: Callable[[T], bool], *, runs: int = _RUNS) -> T:
     """Take away what is not needed, until nothing more can be taken away, or after `runs` tries.
 
     `simpler`: what has less in it, and that with much less first.

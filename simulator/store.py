@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from flightmode.errors import StoreUnknown
 from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
@@ -25,7 +25,6 @@ _KEPT_REVISIONS = 30
 UNTIL_OVERTAKEN_S = float("inf")
 """The delay of a commit that is held until a later one to the same key arrives."""
 
-T = TypeVar("T")
 Carried = Callable[["SimStore", float, tuple[Compare, ...], tuple[Op, ...], Txn], None]
 
 
@@ -153,7 +152,7 @@ class Etcd:
 
     def carry_out(
         self,
-        client: "SimStore",
+        client: SimStore,
         sent_s: float,
         compares: tuple[Compare, ...],
         ops: tuple[Op, ...],
@@ -252,7 +251,7 @@ class SimStore:
         else:
             self._etcd.loop.after(0.5, self._late, act)
 
-    async def _ask(self, act: Callable[[], T], *, lost: bool, told: bool = False) -> T:
+    async def _ask[T](self, act: Callable[[], T], *, lost: bool, told: bool = False) -> T:
         """There, carried out, and back; or not.  Raises StoreUnknown."""
         etcd, loop = self._etcd, self._etcd.loop
         reply: asyncio.Future[T] = loop.create_future()
@@ -271,13 +270,13 @@ class SimStore:
         dice, moods = self._etcd.dice, self._etcd.moods
         return 0.0005 + 0.002 * dice.random() + moods.slow_s * dice.random() + moods.round_trip_s
 
-    def _arrive(self, act: Callable[[], T], reply: "asyncio.Future[T]") -> None:
+    def _arrive[T](self, act: Callable[[], T], reply: asyncio.Future[T]) -> None:
         if self.host.life != self.life or not self._etcd.answers(self.node):
             return
         answer = act()
         self._etcd.loop.after(self._travel_s(), self._return, answer, reply)
 
-    def _return(self, answer: T, reply: "asyncio.Future[T]") -> None:
+    def _return[T](self, answer: T, reply: asyncio.Future[T]) -> None:
         if not reply.done() and self._etcd.answers(self.node):
             reply.set_result(answer)
 
@@ -324,6 +323,6 @@ class SimPlacing:
         self._etcd.move(node)
 
 
-def _give_up(reply: "asyncio.Future[Any]") -> None:
+def _give_up(reply: asyncio.Future[Any]) -> None:
     if not reply.done():
         reply.set_exception(StoreUnknown("etcd did not answer in time"))

@@ -6,14 +6,11 @@ so separate timers would be most of a run's timers.
 
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from simulator.loop import VirtualLoop
 
-T = TypeVar("T")
 
-
-class Patience(Generic[T]):
+class Patience[T]:
     """Waits equally long for each."""
 
     def __init__(

@@ -85,7 +85,7 @@ class Wal:
         count = self.flushed if flushed else len(self.records)
         return frozenset(r.row for r in self.records[:count] if r.row is not None)
 
-    def copy(self) -> "Wal":
+    def copy(self) -> Wal:
         """What is flushed."""
         return Wal(self.records[: self.flushed], self.ends[: self.flushed], self.flushed, self.begin)
 
@@ -190,7 +190,7 @@ class Data:
         self.histories[timeline] = TimelineHistory(timeline, (*parent.ancestors, switch))
         return timeline
 
-    def copy_of(self) -> "Data":
+    def copy_of(self) -> Data:
         """As pg_basebackup makes it: no slots or placeholders, and a standby when it starts."""
         return replace(
             self,

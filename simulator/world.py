@@ -171,7 +171,7 @@ class World:
         hung_s = 0.0 if hung_since_s is None else now_s - hung_since_s
         self.history.add(Killed(now_s, name, self.state, hung_s))
 
-    def _clients(self, rows: "count[int]") -> None:
+    def _clients(self, rows: count[int]) -> None:
         servers = list(self.servers.values())
         homes = [(APP, servers)] * _ROAMING + [(server.name, [server]) for server in servers]
         for number, (host, those) in enumerate(homes):

@@ -63,7 +63,7 @@ def wrapping(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def own_ssh_connections() -> Generator[None, None, None]:
+def own_ssh_connections() -> Generator[None]:
     """End a test's SSH connections and forget its aliases, as the end of a command does."""
     yield
     if pool := sys.modules.get("flightmode.remote.ssh_pool"):

@@ -61,7 +61,7 @@ class Surroundings:
     book: AlertBook | None = None
 
     @property
-    def reports(self) -> "Surroundings":
+    def reports(self) -> Surroundings:
         return self
 
     async def read_report(self, kind: type, duty: str) -> AlertBook | None:

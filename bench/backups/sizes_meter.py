@@ -26,7 +26,7 @@ def read_peak_mb(pid: int) -> float:
     """Return 0 for a process that has ended."""
     try:
         found = re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0.0
     return int(found[1]) * 1024 / 1e6 if found else 0.0
 

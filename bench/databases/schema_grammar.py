@@ -7,11 +7,8 @@ same when other traits are left out.
 import random
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from bench.databases.schema_values import LOCALES, NEW_OWNER, ODD_NAMES, SETTINGS, TYPES, ColumnType, Expression
-
-T = TypeVar("T")
 
 DROP_DATABASE = "DROP DATABASE"
 _SAFE_PATH_SINCE = 17
@@ -106,7 +103,7 @@ class _Generator:
         self.lib = "public"
         self.tables = list[_Table]()
 
-    def pick(self, what: str, choices: Sequence[T]) -> T:
+    def pick[T](self, what: str, choices: Sequence[T]) -> T:
         return random.Random(f"{self.case.seed} {self.place} {what}").choice(choices)
 
     def has(self, trait: str, percent: int) -> bool:

@@ -84,9 +84,7 @@ class PacedWorkload(ProxiedWorkload):
         raise RehearsalFailed(f"writes did not go on within {_WRITES_AGAIN_S:.0f} s; the last error: {last}")
 
 
-async def measure_cluster(
-    kind: type[ComparedCluster], rows: Collection[str]
-) -> AsyncGenerator[tuple[str, float], None]:
+async def measure_cluster(kind: type[ComparedCluster], rows: Collection[str]) -> AsyncGenerator[tuple[str, float]]:
     """Yield each row's name and figure, once it is checked.  Raises RehearsalFailed."""
     async with NamespaceLab(_HOSTS) as lab, aclosing(kind(lab)) as cluster:
         try:

@@ -157,7 +157,7 @@ class Server:
             conf.write(self._settings)
         (self.data / "pg_hba.conf").write_text(HBA.format(method=self._method))
 
-    def copy(self, other: "Server", *, wal: str = "stream") -> None:
+    def copy(self, other: Server, *, wal: str = "stream") -> None:
         """Replace the data directory with a copy of `other`, as its standby."""
         shutil.rmtree(self.data, ignore_errors=True)
         source = f"host={HOST} port={other.port} user=postgres"
@@ -266,7 +266,7 @@ def _is_over(pid: int) -> bool:
     """Whether the process has exited. A zombie has."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
     return stat.rpartition(")")[2].split()[0] in ("Z", "X")
 

@@ -123,7 +123,7 @@ async def _works(scene: Scene, connection: Connection) -> bool:
         async with asyncio.timeout(scene.limit_s):
             await connection.execute("ROLLBACK")
             await connection.execute("SELECT 1")
-    except (psycopg.Error, TimeoutError):
+    except psycopg.Error, TimeoutError:
         return False
     return True
 

@@ -55,7 +55,7 @@ def family_cpu_ns(parent: int) -> int:
         ticks = Path(f"/proc/{parent}/stat").read_text().rpartition(")")[2].split()[13:15]
         try:
             living = cpu_ns([parent, *map(int, children.split())])
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # A child has just ended, so its time has moved to the parent.
         return living + sum(map(int, ticks)) * 10**9 // os.sysconf("SC_CLK_TCK")
 
@@ -257,7 +257,7 @@ class Keys:
     server_key: bytes
 
     @classmethod
-    def of(cls, password: bytes) -> "Keys":
+    def of(cls, password: bytes) -> Keys:
         salted = hashlib.pbkdf2_hmac("sha256", password, SALT, ITERATIONS)
         client_key = hmac.digest(salted, b"Client Key", "sha256")
         server_key = hmac.digest(salted, b"Server Key", "sha256")

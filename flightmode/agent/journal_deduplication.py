@@ -6,7 +6,7 @@ times. So a separate line holds the history under a mark, and later lines refer 
 
 import json
 from hashlib import sha256
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from flightmode.store import codec
 
@@ -14,8 +14,6 @@ _MARK: Final = "told_as"
 _ANCESTORS: Final = "ancestors"
 _FEW: Final = 2
 """A history with at most this many switches stays in its line: a mark would save nothing."""
-
-T = TypeVar("T")
 
 
 class HistoryDeduplicator:
@@ -45,7 +43,7 @@ class HistoryDeduplicator:
             told[_ANCESTORS] = mark
         return told
 
-    def decode_record(self, kind: type[T], data: Any) -> T | None:
+    def decode_record[T](self, kind: type[T], data: Any) -> T | None:
         """Decode the record in one parsed line.  Raises RecordUnreadable.
 
         Returns None if the line only defines a history, or refers to a mark that is not defined.

@@ -40,7 +40,7 @@ class MajorSteps:
             self._id, self._since_s, self._cleared = upgrade.id, self._clock.now_s(), False
         try:
             progress = UpgradeDiskState() if self._cleared else await self._port.read_progress()
-        except (FlightmodeError, OSError):
+        except FlightmodeError, OSError:
             progress = None
         nothing = progress is not None and progress.stage is UpgradeStage.NONE and so_far.job is None
         self._cleared = nothing and upgrade.phase in ENDED

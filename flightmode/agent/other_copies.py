@@ -34,7 +34,6 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.durable_file_operations import create_empty_directory
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal import add_to_standby
-from flightmode.timeouts import limit_time
 from flightmode.witness_wal.fetch import fetch_wal, list_logs, select_log
 from flightmode.witness_wal.last_record import read_wal_end
 
@@ -108,9 +107,9 @@ class WitnessAndStorages:
                 return None
             if within_s > _SILENT_S:
                 # A long listing gets its time only from a storage that has shown a sign of life.
-                async with limit_time(_SILENT_S):
+                async with asyncio.timeout(_SILENT_S):
                     await archive.read_lineage()
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 catalog = await read_catalog(archive)
         except NoBackups:
             return None
@@ -128,7 +127,7 @@ class WitnessAndStorages:
         """Take the end from the witness's list of logs, because a fetch over a slow link may never end in time."""
         until_s = time.monotonic() + within_s
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 logs = await list_logs(self.source or ())
         except (WitnessWalUnavailable, TimeoutError) as failure:
             return CopySurvey((SilentCopy(WITNESS_COPY, str(failure) or "it did not answer in time"),))
@@ -173,9 +172,9 @@ class WitnessAndStorages:
         if not may_lack_older_wal(newest, history, since):
             return []
         try:
-            async with limit_time(min(until_s - time.monotonic(), _FETCH_S)):
+            async with asyncio.timeout(min(until_s - time.monotonic(), _FETCH_S)):
                 chosen = choose_older_logs(await list_logs(self.source or ()), newest, history, since)
-        except (WitnessWalUnavailable, TimeoutError):
+        except WitnessWalUnavailable, TimeoutError:
             return [SilentCopy(f"an older log of {WITNESS_COPY}", "it has not listed its logs")]
         found: list[Copy | SilentCopy] = []
         for log, is_usable in chosen[:_MOST_OLDER_LOGS]:

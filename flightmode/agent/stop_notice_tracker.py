@@ -7,7 +7,6 @@ from typing import Final
 import structlog
 
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopAnnouncement
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("agent.stopping")
 
@@ -63,7 +62,7 @@ class StopNotice:
 
     async def _wait_for_condition(self, holds: Callable[[], bool], within_s: float) -> bool:
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 while not holds():
                     self._changed.clear()
                     await self._changed.wait()

@@ -1,5 +1,6 @@
 """Finds the witness's logs with a whole record that a leader's disk has lost (S15)."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -11,7 +12,6 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.backups.witness_wal import ListedLog, LogTail
 from flightmode.model.cluster.view import View
 from flightmode.model.wal.lsn import Lsn
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("agent.surveying")
 
@@ -45,10 +45,10 @@ class WitnessTailReader:
         state, history = view.store.state, view.server.history
         if state is None or history is None:
             return
-        async with limit_time(_LIST_S):
+        async with asyncio.timeout(_LIST_S):
             logs = await self.list_logs()
         self._with_record = [each for each in self._with_record if each.log in logs]
-        async with limit_time(_READ_S):
+        async with asyncio.timeout(_READ_S):
             for tail in list_log_tails(logs, state, history):
                 if tail not in self._with_record and await self._may_have_record(tail):
                     self._with_record.append(tail)

@@ -90,7 +90,7 @@ class ApiStatusClient:
             if reply.problem:
                 _log.debug("a node did not take a report", node=node, why=reply.problem)
 
-    async def _query_nodes_in_turn(self, path: str, *json_types: type) -> AsyncGenerator[Any, None]:
+    async def _query_nodes_in_turn(self, path: str, *json_types: type) -> AsyncGenerator[Any]:
         """Yield each node's answer, this node's first, unless it is an error or of another type."""
         async with NodeApiClient(self._get_tls) as client:
             for node in sorted(self._urls, key=lambda name: name != self._me):

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from pydantic import BaseModel, ConfigDict, RootModel
 from starlette.requests import Request
@@ -22,8 +22,6 @@ REPORT_ANSWERS: Final = {204: "Received.", 400: "The report is incomplete."}
 NOT_OBSERVED: Final = "The agent has not observed the cluster yet."
 ETCD_SILENT: Final = "etcd does not answer."
 
-T = TypeVar("T")
-
 
 class ApiAnswer(BaseModel):
     """An answer for which no dataclass exists."""
@@ -31,7 +29,7 @@ class ApiAnswer(BaseModel):
     model_config = ConfigDict(frozen=True)
 
 
-class RecordBody(RootModel[T], Generic[T]):
+class RecordBody[T](RootModel[T]):
     """A body that is one of the model's dataclasses.
 
     Its schema is built at its first use.  Most such bodies only describe an answer in OpenAPI, and

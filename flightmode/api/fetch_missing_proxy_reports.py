@@ -7,7 +7,6 @@ node only, and a restarted node would forget that a proxy has died.
 import asyncio
 import ssl
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import structlog
 from pydantic import BaseModel
@@ -21,8 +20,6 @@ _log = structlog.get_logger("api.peers")
 
 _WITHIN_S = 2.0
 
-Kind = TypeVar("Kind", bound=BaseModel)
-
 
 async def poll_proxy_reports(inbox: ReportInbox, peers: Sequence[str], tls: ssl.SSLContext) -> None:
     """Ask once at the start, and then while a proxy's report is late, until cancelled."""
@@ -34,7 +31,7 @@ async def poll_proxy_reports(inbox: ReportInbox, peers: Sequence[str], tls: ssl.
     await poll_peers([url + PATH for url in peers], tls, TrafficAnswer, inbox.has_late_proxy_report, accept)
 
 
-async def poll_peers(
+async def poll_peers[Kind: BaseModel](
     urls: Sequence[str],
     tls: ssl.SSLContext,
     kind: type[Kind],

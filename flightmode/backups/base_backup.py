@@ -47,7 +47,6 @@ from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 from flightmode.process.progress import STALL_S
 from flightmode.steward.duty import DutyContext
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("steward.backing_up")
 
@@ -250,7 +249,7 @@ class BaseBackupDuty:
                 # A server that was just promoted has to write its timeline into its control file.
                 # If that hangs, so does pgBackRest's own checkpoint, and the backup fails with a reason.
                 with suppress(TimeoutError):
-                    async with limit_time(STALL_S):
+                    async with asyncio.timeout(STALL_S):
                         await self._server.checkpoint()
             await self.priority.run_first(self._archive.back_up(kind, spread_s))
         except ArchiveError as failure:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import structlog
 
@@ -48,7 +48,6 @@ from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.rehearsing")
 
-T = TypeVar("T")
 
 _REHEARSAL_ERRORS: Final = (ArchiveError, PostgresError, ProgramMissing, OSError)
 _LOCAL_DISK_ERRORS: Final = ("No space left on device", "Disk quota exceeded", "Read-only file")
@@ -61,7 +60,7 @@ _POLL_S: Final = 15.0
 class RehearsalSandbox(RestoreSandbox, Protocol):
     """A restore's sandbox that can also watch its disk, verify its data, and be removed."""
 
-    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T: ...
+    async def run_with_disk_guard[T](self, work: Coroutine[Any, Any, T]) -> T: ...
 
     async def verify_all_data(self) -> None: ...
 

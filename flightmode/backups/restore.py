@@ -224,7 +224,7 @@ class Recoverer:
         return replace(attempt, plan=renewed_plan)
 
     async def _promote_at_wal_end(
-        self, plan: RestorePlan, feed: "WalFeed", earlier_outcome: RecoveryOutcome, required_end: Lsn
+        self, plan: RestorePlan, feed: WalFeed, earlier_outcome: RecoveryOutcome, required_end: Lsn
     ) -> RecoveryOutcome:
         """Recover without a target and promote at the end of the WAL, which a recovery with a target refuses.
 
@@ -265,7 +265,7 @@ class Recoverer:
         return attempt
 
     async def _run_recovery(
-        self, feed: "WalFeed", target: RecoveryTarget, earlier_outcome: RecoveryOutcome
+        self, feed: WalFeed, target: RecoveryTarget, earlier_outcome: RecoveryOutcome
     ) -> tuple[RecoveryOutcome, ArchiveError | None]:
         """Run one recovery.  Return its outcome, and the error of a segment that could not be fetched."""
         async with aclosing(feed):
@@ -274,7 +274,7 @@ class Recoverer:
         last_commit_wall_s = outcome.last_commit_wall_s or earlier_outcome.last_commit_wall_s
         return replace(outcome, last_commit_wall_s=last_commit_wall_s), feed.first_fetch_error
 
-    def _build_wal_feed(self, plan: RestorePlan) -> "WalFeed":
+    def _build_wal_feed(self, plan: RestorePlan) -> WalFeed:
         return WalFeed(self.archive, plan, self.copy.spool, self.pause, self.witness)
 
     # After the replay

@@ -15,7 +15,7 @@ first storage fails, `SecondStorageBackups` takes the scheduled backups straight
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import structlog
 
@@ -63,7 +63,6 @@ from flightmode.store.port import Delete, Store
 
 _log = structlog.get_logger("steward.second_storage")
 
-T = TypeVar("T")
 
 SECOND_HISTORY_DUTY: Final = "second-history"
 
@@ -110,10 +109,10 @@ class _LineageOnlyReports:
     lineage_report: WalReport | None
     published: WalReport | None = None
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         return self.lineage_report if isinstance(self.lineage_report, kind) else None
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         return None
 
     async def read_readings(self) -> tuple[MachineReadings, ...]:

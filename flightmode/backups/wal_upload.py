@@ -94,7 +94,7 @@ class UploadRound:
     """Whether the other nodes can be asked, through etcd, for the segments that this node lacks."""
     newest_covered_time: Callable[[Lsn, float | None], float | None]
     """Returns the newest moment that the WAL before an LSN covers, given the one known so far."""
-    refresh: Callable[["UploadRound"], Awaitable["UploadRound"]]
+    refresh: Callable[[UploadRound], Awaitable[UploadRound]]
     """Samples the same primary again, and switches its segment if that is due."""
     backups_wall_s: float = 0.0
     """When the duty `backups` last published a report."""

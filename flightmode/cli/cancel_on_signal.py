@@ -4,15 +4,13 @@ import asyncio
 import os
 import signal
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 _BY_SIGNAL: Final = 128
 """A shell reports a program that a signal has ended with this plus the signal's number."""
 
 
-def run_cancellable(work: Coroutine[Any, Any, T]) -> T:
+def run_cancellable[T](work: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, but SIGTERM and SIGHUP cancel `work`, as Ctrl-C does.
 
     When `work` has cleaned up, the command exits with 143 or 129.  More signals don't interrupt the

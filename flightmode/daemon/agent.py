@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 import structlog
 
@@ -58,7 +58,6 @@ from flightmode.process.systemd_watchdog import SystemdWatchdog, feed_watchdog
 from flightmode.store.etcd_leader_placement import EtcdPlacement
 from flightmode.store.etcd_maintenance import EtcdUpkeep
 from flightmode.store.signed_request_guard import RequestGuard
-from flightmode.timeouts import limit_time
 from flightmode.witness_wal.commands import locate_secret, witness_source
 from flightmode.witness_wal.fetch import check_tail, list_logs
 from flightmode.witness_wal.order_files import WalSenderFiles, WitnessAddress
@@ -67,7 +66,6 @@ if TYPE_CHECKING:
     from flightmode.daemon.agent_process.adapters_by_major_version import CurrentMajor
 
 _log = structlog.get_logger("daemon")
-T = TypeVar("T")
 
 _MACHINE_ID = Path("/etc/machine-id")
 _WATCHDOG_S = 30
@@ -165,7 +163,7 @@ def _read_identity(me: ClusterNode, places: NodePaths) -> NodeIdentity:
     return NodeIdentity(me, machine, boot_id, __version__, valid.expires_wall_s, valid.authority_expires_wall_s)
 
 
-async def _await_unless_stopped(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
+async def _await_unless_stopped[T](ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
     """Return the result of `waiting`.  Raises CancelledError if `ends` is set first."""
     mine, told = asyncio.ensure_future(waiting), asyncio.ensure_future(ends.wait())
     try:
@@ -202,7 +200,7 @@ async def _stop_api_first(serving: asyncio.Task[None]) -> None:
 
 async def _renew_before_exit(agent: Agent) -> None:
     with contextlib.suppress(TimeoutError):
-        async with limit_time(_LAST_LOOKS_WITHIN_S):
+        async with asyncio.timeout(_LAST_LOOKS_WITHIN_S):
             await agent.renew_before_exit()
 
 

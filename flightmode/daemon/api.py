@@ -68,7 +68,6 @@ from flightmode.process.background_tasks import start_lasting_task
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.signals import reset_signals
 from flightmode.store.signed_store import SignedStore
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("api")
 
@@ -258,7 +257,7 @@ async def _send_roster_to_agent(
         # A proxy that floods this process must not keep the agent busy.
         await asyncio.sleep(_BETWEEN_ROSTERS_S)
         with contextlib.suppress(TimeoutError):
-            async with limit_time(every_s):
+            async with asyncio.timeout(every_s):
                 await inbox.roster_changed.wait()
 
 

@@ -22,7 +22,6 @@ from flightmode.parts.cache.repair_data_files import DAMAGED, repair_data_files
 from flightmode.parts.cache.rules import startup_role
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
-from flightmode.timeouts import limit_time
 
 _RELOADS_S: Final = 60.0
 _BACK_S: Final = 600.0
@@ -101,7 +100,7 @@ async def reload_server(local: LocalCacheNode) -> None:
     began_ns = time.time_ns()
     if local.started.read_text() != digest_fixed_settings(local.directory):
         raise OSError("more than the server's secrets have changed")
-    async with limit_time(_RELOADS_S):
+    async with asyncio.timeout(_RELOADS_S):
         await reload_secrets(local.build_client(NODE), local.me, local.directory)
     os.utime(local.started, ns=(began_ns, began_ns))
 

@@ -35,7 +35,6 @@ from flightmode.demo.restore_dropped_table import drop_and_restore
 from flightmode.demo.undo_wrong_update import MISTAKE, update_and_undo
 from flightmode.errors import ProgramMissing, RehearsalFailed, shell_quote
 from flightmode.model.text.plural import format_count
-from flightmode.timeouts import limit_time
 
 CLIENTS = 16
 HOSTS = (*NODES, APP)
@@ -75,7 +74,7 @@ def run_demo(wanted: DemoOptions, console: Console) -> int:
         console.print(f"on loopback, without the partition rehearsal ({missing})")
     try:
         return asyncio.run(_run_until_interrupted(lab, console, wanted))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         console.print("interrupted" if wanted.keep else "interrupted; everything was removed")
         return _INTERRUPTED
     except RehearsalFailed as error:
@@ -130,7 +129,7 @@ async def _run_until_interrupted(lab: Lab, console: Console, wanted: DemoOptions
 async def await_with_timeout(longest_s: float, playing: Awaitable[bool]) -> bool:
     """Return the result of `playing`.  Raises RehearsalFailed after `longest_s`."""
     try:
-        async with limit_time(longest_s) as bound:
+        async with asyncio.timeout(longest_s) as bound:
             return await playing
     except Exception as error:
         if not bound.expired():

@@ -23,7 +23,6 @@ from flightmode.fence.port import (
     ProcessTreeEmpty,
 )
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRole
-from flightmode.timeouts import limit_time
 
 CALL_S: Final = 1.0
 _PACKET_MAX: Final = 64 * 1024
@@ -92,7 +91,7 @@ class FenceClient:
 
     async def events(self) -> AsyncIterator[FenceEvent]:
         with self._connection() as door:
-            async with limit_time(self._timeout_s):
+            async with asyncio.timeout(self._timeout_s):
                 await self._send_request(door, "subscribe", {})
             while True:
                 said = await self._receive_packet(door)
@@ -104,7 +103,7 @@ class FenceClient:
 
     async def _call_fence(self, command: str, **arguments: object) -> dict[str, Any]:
         with self._connection() as door:
-            async with limit_time(self._timeout_s):
+            async with asyncio.timeout(self._timeout_s):
                 return await self._send_request(door, command, arguments)
 
     @contextmanager

@@ -50,7 +50,7 @@ class HealthHooks:
     PLACE: ClassVar[str] = "health"
 
     checks: Mapping[CheckStage, Sequence[HealthCheck]] = field(default_factory=dict)
-    revise_findings: Callable[["HealthFacts", Iterable[Finding]], Iterable[Finding]] = lambda _, found: found
+    revise_findings: Callable[[HealthFacts, Iterable[Finding]], Iterable[Finding]] = lambda _, found: found
     """Drop or soften the findings about which this part knows better."""
     recorded_notices: Sequence[HealthCheck] = ()
     """What the record keeps while customers are not hurt, although it is not among the status's findings."""
@@ -127,7 +127,7 @@ class CustomerEvidence:
     """The nodes that do not record what happens, each with the reason."""
     proofs: tuple[NodeProofs, ...] | None = None
     """None until they were read from etcd."""
-    releases: "ReleasesRecord | None" = None
+    releases: ReleasesRecord | None = None
     """None without [app], and until it was read from etcd."""
 
     def fresh_proxy_reports(self) -> tuple[tuple[str, ProxyTraffic], ...]:

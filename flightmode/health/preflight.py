@@ -71,9 +71,9 @@ class FlightCheck:
 class PartReadiness:
     """A part's share of one run of the GO/NO-GO checks, made from what it has just asked the nodes."""
 
-    check_service: Callable[["FlightFacts"], Iterable[FlightCheck]] = lambda _: ()
+    check_service: Callable[[FlightFacts], Iterable[FlightCheck]] = lambda _: ()
     """Return the lines about what serves customers.  They come before those about outside services."""
-    check_practice: Callable[["FlightFacts"], Iterable[FlightCheck]] = lambda _: ()
+    check_practice: Callable[[FlightFacts], Iterable[FlightCheck]] = lambda _: ()
     """Return the lines about what was tried out.  They come last."""
     caused_failover: Callable[[str | None, int, float], bool] = lambda *_: False
     """Whether this part made that leader lose the lead, and so began that term at that time."""

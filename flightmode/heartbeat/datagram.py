@@ -47,7 +47,7 @@ def decode_heartbeat(datagram: bytes, key: bytes) -> HeartbeatMessage | None:
     try:
         channel = _PROCESSES[said.get("process")]
         node, started_s, sequence = said["node"], float(said["started_s"]), said["sequence"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     fits = isinstance(node, str) and type(sequence) is int and math.isfinite(started_s)
     return HeartbeatMessage(node, channel, started_s, sequence) if fits else None

@@ -22,7 +22,6 @@ from flightmode.heartbeat.promise_exchange import PromiseExchange
 from flightmode.heartbeat.tcp_connection import STUCK_S, HeartbeatConnection
 from flightmode.model.cluster.heartbeat import ReceivedHeartbeats, RoundTrip
 from flightmode.model.cluster.member import ClusterNode, NodeKind
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("heartbeat")
 
@@ -165,7 +164,7 @@ class NetworkHeartbeats:
     async def _hold_connection(self, peer: str, address: Address) -> None:
         """Keep one connection to the peer until it breaks or stalls."""
         loop = asyncio.get_running_loop()
-        async with limit_time(STUCK_S):
+        async with asyncio.timeout(STUCK_S):
             _, link = await loop.create_connection(HeartbeatConnection, *address)
         self._links[peer] = link
         try:
@@ -182,7 +181,7 @@ class NetworkHeartbeats:
             if (link := self._links.get(peer)) is None:
                 continue
             with suppress(OSError, TimeoutError):
-                async with limit_time(STUCK_S):
+                async with asyncio.timeout(STUCK_S):
                     _, trial = await loop.create_connection(HeartbeatConnection, *self._addresses[peer])
                 if (took_ms := trial.round_trip_ms()) is not None:
                     link.handshakes_ms.append(took_ms)

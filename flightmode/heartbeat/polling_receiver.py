@@ -107,7 +107,7 @@ class HeartbeatSockets:
             else:
                 link.close()
 
-    def _read_connection(self, caller: "_IncomingConnection", now_s: float) -> bool:
+    def _read_connection(self, caller: _IncomingConnection, now_s: float) -> bool:
         """Read from one connection.
 
         Returns False if it is closed, long silent or sends unsigned data.

@@ -54,7 +54,7 @@ class HeartbeatConnection(asyncio.Protocol):
         try:
             info = link.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size)
             (shortest_us,) = _MIN_RTT.unpack(info)
-        except (OSError, struct.error):
+        except OSError, struct.error:
             return None
         return None if shortest_us == _NOT_MEASURED else round(int(shortest_us) / 1e3)
 

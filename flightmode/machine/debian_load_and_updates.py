@@ -18,7 +18,6 @@ from flightmode.machine.port import MachineLoad, PendingUpdates
 from flightmode.machine.update_turn import IS_AUTOMATIC, count_waiting_updates
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.process.landlock import has_landlock
-from flightmode.timeouts import limit_time
 
 _REBOOT: Final = Path("/run/reboot-required")
 _PACKAGES: Final = Path("/run/reboot-required.pkgs")
@@ -151,7 +150,7 @@ async def _run_command(path: str, launcher: tuple[str, ...], *argv: str) -> str:
         env={"LC_ALL": "C", "PATH": path, **settings},
     )
     try:
-        async with limit_time(_WITHIN_S):
+        async with asyncio.timeout(_WITHIN_S):
             told, wrong = await process.communicate()
     finally:
         if process.returncode is None:

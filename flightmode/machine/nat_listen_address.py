@@ -19,5 +19,5 @@ def listen_address(host: str, mark: Path = MARK) -> str:
     """
     try:
         return wildcard_address(host) if mark.read_text().strip() == host else host
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return host

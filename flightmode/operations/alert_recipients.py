@@ -187,7 +187,7 @@ async def find_broken_bot_buttons(cluster_dir: ClusterDir, people: Iterable[str]
         try:
             addresses = [each for each in addresses_of(cluster_dir, key) if "tgram:" in each.lower()]
             bots = [build_target_channels(each)[0] for each in addresses if not each.lstrip().startswith("#")]
-        except (FlightmodeError, PermissionError):
+        except FlightmodeError, PermissionError:
             continue
         for bot in bots:
             try:

@@ -108,7 +108,7 @@ def _read_person_addresses(cluster_dir: ClusterDir, person: str) -> Sequence[str
     """
     try:
         return addresses_of(cluster_dir, person)
-    except (FlightmodeError, PermissionError):
+    except FlightmodeError, PermissionError:
         return ()
 
 

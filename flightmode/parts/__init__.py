@@ -7,7 +7,7 @@ if TYPE_CHECKING:
     # `status` loads this module, and must not wait for the schema.
     from flightmode.config import Config
 
-PARTS: Final[Mapping[str, Callable[["Config"], bool]]] = {
+PARTS: Final[Mapping[str, Callable[[Config], bool]]] = {
     "entry": lambda config: bool(config.entry.domains),
     "app": lambda config: bool(config.app.command),
     "jobs": lambda config: bool(config.jobs or config.app.run_once),

@@ -69,12 +69,12 @@ class CertificateAuthority:
     has a certificate from this one."""
 
     @classmethod
-    def create(cls, cluster: str) -> "CertificateAuthority":
+    def create(cls, cluster: str) -> CertificateAuthority:
         """Create a CA that is valid for ten years."""
         key = ec.generate_private_key(ec.SECP256R1())
         return cls(_sign_ca_certificate(_build_x509_name(f"{_PREFIX}{cluster}"), key), key)
 
-    def extend_life(self) -> "CertificateAuthority":
+    def extend_life(self) -> CertificateAuthority:
         """Return this CA with ten years from now.  It keeps its name and key, so old and new trust each other."""
         return replace(self, certificate=_sign_ca_certificate(self.certificate.subject, self.key))
 
@@ -83,7 +83,7 @@ class CertificateAuthority:
         return (self.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)) / datetime.timedelta(days=1)
 
     @classmethod
-    def load(cls, directory: Path) -> "CertificateAuthority":
+    def load(cls, directory: Path) -> CertificateAuthority:
         """Load `ca.crt` and `ca.key`.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
         check_readable(directory / "ca.crt")
         check_private(directory / "ca.key")

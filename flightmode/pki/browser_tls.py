@@ -36,6 +36,6 @@ class BrowserTls:
         try:
             _, *entries = (self._directory / BROWSER_CERTIFICATES).read_text("ascii").split(SERVES_FROM)
             begun = [entry for entry in entries if int(entry.partition("\n")[0]) <= self._wall_s()]
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return ""
         return begun[-1].partition("\n")[2] if begun else ""

@@ -101,7 +101,7 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     """Whether the authority's key has signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 
@@ -175,7 +175,7 @@ def _load_private_key(path: Path) -> PrivateKeyTypes:
     check_private(path)
     try:
         return serialization.load_pem_private_key(path.read_bytes(), None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise CertificateInvalid(f"{path} is not an unencrypted PEM private key") from None
 
 

@@ -43,7 +43,7 @@ def read_ci_certificates(secrets_dir: Path) -> dict[str, CiCertificate]:
             )
             for name, facts in json.loads(read_private_text(path)).items()
         }
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         text = f"{path} is damaged: restore it from a copy, like that among a database node's secrets"
         raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
 

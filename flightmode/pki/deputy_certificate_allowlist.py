@@ -38,7 +38,7 @@ def read_admissions(secrets_dir: Path) -> dict[str, DeputyAdmission]:
             key: DeputyAdmission(tuple(map(str, each["fingerprints"])), float(each["removed_wall_s"]))
             for key, each in json.loads(read_private_text(path)).items()
         }
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         text = f"{path} is damaged: restore it from a copy, like that among a node's secrets"
         raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
 

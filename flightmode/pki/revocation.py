@@ -51,7 +51,7 @@ class IssuedCertificates:
         try:
             held = x509.load_pem_x509_certificate(pem)
             held.verify_directly_issued_by(self.authority)
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             # `provision` repairs a damaged one, and those of an earlier CA end with that CA.
             return False
         if self.known_since is not None and held.not_valid_before_utc < self.known_since:

@@ -74,7 +74,7 @@ class ReloadingClientTls:
             files = [(each.st_ino, each.st_ctime_ns) for each in found]
             if self._context is None or files != self._files:
                 self._context, self._files = client_context(self._directory, self._stem), files
-        except (FlightmodeError, OSError):
+        except FlightmodeError, OSError:
             if self._context is None:
                 raise
         return self._context
@@ -95,7 +95,7 @@ def _build_fast_context(protocol: int, directory: Path, stem: str) -> ssl.SSLCon
     check_private(directory / f"{stem}.key")
     try:
         return _load_context(protocol, directory, stem)
-    except (ssl.SSLError, CertificateInvalid):
+    except ssl.SSLError, CertificateInvalid:
         return _build_checked_context(protocol, directory, stem)
 
 

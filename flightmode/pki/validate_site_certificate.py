@@ -102,7 +102,7 @@ def _parse_certificate(label: str, body: str) -> x509.Certificate:
         certificate = x509.load_der_x509_certificate(_decode_pem_body(body))
         # These two are parsed only when they are read.
         _ = certificate.extensions, certificate.public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension:
         raise _build_damaged_error(label) from None
     return certificate
 
@@ -116,7 +116,7 @@ def _parse_private_key(label: str, body: str) -> _Key:
         raise SiteCertificateInvalid("the private key is one for SSH. Use the certificate's key")
     try:
         key = serialization.load_der_private_key(_decode_pem_body(body), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise _build_damaged_error(label) from None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
@@ -178,6 +178,6 @@ def _build_chain(
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm):
+    except InvalidSignature, ValueError, TypeError, UnsupportedAlgorithm:
         return False
     return True

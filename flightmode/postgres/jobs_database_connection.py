@@ -1,5 +1,6 @@
 """A connection to the database `flightmode_jobs`, which has the jobs' claims and the workers' leases."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, LiteralString
 
@@ -10,7 +11,6 @@ from flightmode.errors import ServerRefusedConnection, ServerSilent
 from flightmode.model.app.jobs import DATABASE
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
-from flightmode.timeouts import limit_time
 
 _ANSWER_S: Final = 20.0
 
@@ -53,7 +53,7 @@ async def connect_through_proxy(database_url: str) -> Connection:
     """Connect to this database with the login of the application."""
     words = {"dbname": DATABASE, "application_name": "flightmode-jobs", "prepare_threshold": None}
     try:
-        async with limit_time(_ANSWER_S):
+        async with asyncio.timeout(_ANSWER_S):
             return await connect(database_url, **words)
     except TimeoutError:
         raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None

@@ -18,7 +18,7 @@ def _parse_integer(text: str) -> int | None:
     """Parse an integer setting.  PostgreSQL also accepts hexadecimal numbers and fractions."""
     try:
         number = int(text, 16) if "x" in text.lower() else round(float(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return number if number >= 0 else None
 

@@ -272,7 +272,7 @@ class PostgresServer:
             if await self._disk_of_data.read("how much WAL slots may hold", self._conf.is_outdated_for_disk):
                 await self._rewrite_conf_and_reload(lambda as_before: as_before, WITHIN_S)
             await self._disk_of_data.read("its processes", partial(apply_memory_limit, self._config))
-        except (DataUnreadable, OSError):
+        except DataUnreadable, OSError:
             return
         except PostgresError:
             await self._drop_connection()

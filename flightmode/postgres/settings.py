@@ -133,7 +133,7 @@ class ReplicationSettings:
     following: str | None
     sync_names: tuple[str, ...]
 
-    def without_sync_name(self, name: str) -> "ReplicationSettings":
+    def without_sync_name(self, name: str) -> ReplicationSettings:
         return ReplicationSettings(self.following, tuple(each for each in self.sync_names if each != name))
 
 

@@ -12,7 +12,6 @@ from typing import IO, Final
 
 from flightmode.process.progress import count_program
 from flightmode.process.secrets_unix_group import hide_secrets
-from flightmode.timeouts import limit_time
 
 _PIECE_BYTES: Final = 1 << 20
 
@@ -61,7 +60,7 @@ async def run_program(
     process = await _start_as_user(argv, environment, user, stdin)
     try:
         with count_program(process.pid):
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 output, complaint = await process.communicate(given if isinstance(given, bytes) else None)
     finally:
         await _kill_process_group(process)

@@ -75,7 +75,7 @@ def find_directory_owner(directory: Path) -> tuple[int, int]:
     return found.st_uid, found.st_gid
 
 
-def _call_capability_syscall(name: str, sets: "ctypes.Array[ctypes.c_uint32]") -> None:
+def _call_capability_syscall(name: str, sets: ctypes.Array[ctypes.c_uint32]) -> None:
     this_thread = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
     if getattr(_LIBC, name)(this_thread, sets) != 0:
         number = ctypes.get_errno()

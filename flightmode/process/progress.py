@@ -14,8 +14,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Final
 
-from flightmode.timeouts import limit_time
-
 STALL_S: Final = 1800.0
 _LOOKS: Final = 30
 """It counts looks and not seconds, so the time of a suspended machine or command does not count."""
@@ -67,7 +65,7 @@ async def require_progress(
     So don't use it around a client of any other server: that client waits while its server works.
     While `counts_children` returns False, the work of the programs' children is no progress.
     """
-    stall_s, work, limit = stall_s or STALL_S, _Work(counts_children), limit_time(None)
+    stall_s, work, limit = stall_s or STALL_S, _Work(counts_children), asyncio.timeout(None)
 
     async def watch() -> None:
         await _wait_for_stall(work, stall_s, server_dir, file)
@@ -142,7 +140,7 @@ def _read_process_stats() -> Iterator[tuple[int, list[bytes]]]:
 def _read_proc_file(pid: int, name: str) -> bytes:
     try:
         return Path(f"/proc/{pid}/{name}").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return b""
 
 

@@ -53,7 +53,7 @@ async def inspect_remote_postgres(host: str, data_dir: str, login: SshLogin, say
         return {**told, "environment": parse_environment_file(text)}
     try:
         error = json.loads(done.err)["error"]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise StepFailed(f"{host}: {(done.err or done.out).strip()[-_TAIL:]}") from None
     for kind in (NotAdoptable, DataUnreadable):
         if error["code"] == kind.code:

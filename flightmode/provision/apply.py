@@ -7,7 +7,6 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from shlex import quote
-from typing import TypeVar
 
 from flightmode.changes_made import note_change
 from flightmode.config import Config
@@ -63,7 +62,6 @@ _TOLD_TAIL = 12000
 
 
 Say = Callable[[ProvisionProgress], None]
-T = TypeVar("T")
 
 
 async def gather_facts(
@@ -262,7 +260,7 @@ def _report_step_progress(say: Say, begun: ProvisionProgress, words: str) -> Non
     say(replace(begun, said=words))
 
 
-async def _cancel_on_failure(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T | None:
+async def _cancel_on_failure[T](failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T | None:
     """The result of `doing`; None: another host failed first, and `doing` was cancelled."""
     mine, other = asyncio.ensure_future(doing), asyncio.ensure_future(failed.wait())
     try:

@@ -16,7 +16,6 @@ from flightmode.errors.base import ErrorCase
 from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.program_files import render_program
 from flightmode.remote.ssh import SshHost
-from flightmode.timeouts import limit_time
 
 _NAME: Final = re.compile(r"wal(\.of-[0-9T]+)?/[0-9]{10}/(header\.json|[0-9A-F]{16}\.pieces)")
 _PATIENCE_S: Final = 30.0
@@ -77,7 +76,7 @@ async def _stream_files(witness: SshHost, pack: str, primary: SshHost, draft: st
     try:
         receiver = await primary.start_command(f"tar --no-same-owner -xmf - -C {draft}")
         try:
-            async with limit_time(_PATIENCE_S) as limit:
+            async with asyncio.timeout(_PATIENCE_S) as limit:
                 files, is_whole = await _filter_archive(sender.stdout, receiver.stdin, most_bytes, limit)
                 await receiver.finish()
                 if receiver.returncode != 0:

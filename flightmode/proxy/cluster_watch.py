@@ -26,7 +26,6 @@ from flightmode.proxy.topology import (
 from flightmode.store import codec, keys
 from flightmode.store.port import Store, StoreChange
 from flightmode.store.read_freshness_tracker import StoreViewTracker
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.watching")
 
@@ -87,7 +86,7 @@ class ClusterWatcher:
                 await self._reconnect_if_requested()
                 await self.refresh_topology()
                 try:
-                    async with limit_time(self._next_poll_delay_s()):
+                    async with asyncio.timeout(self._next_poll_delay_s()):
                         await self._woken.wait()
                 except TimeoutError:
                     continue

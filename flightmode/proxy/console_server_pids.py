@@ -7,8 +7,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from flightmode.timeouts import limit_time
-
 ServerPids = dict[tuple[str, str], list[int]]
 """The pids of each pool, by its database and user."""
 
@@ -21,7 +19,7 @@ _COLUMN_TAIL_BYTES: Final = 18
 
 async def fetch_server_pids(console_socket: Path, primary: str) -> ServerPids:
     """Return the pids of the connections to this node.  Raises OSError, EOFError."""
-    async with limit_time(_WITHIN_S):
+    async with asyncio.timeout(_WITHIN_S):
         reader, writer = await asyncio.open_unix_connection(console_socket)
         with closing(writer):
             writer.write(_add_length(_LOGIN))

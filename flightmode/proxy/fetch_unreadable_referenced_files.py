@@ -11,7 +11,7 @@ from base64 import b64decode
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pydantic import BaseModel
 
@@ -21,7 +21,6 @@ from flightmode.model.node_users import PROXY_FILES_SOCKET, PROXY_FILES_UNIT
 from flightmode.pki.private_files import make_private_directory, write_private
 
 _ANSWER_S: Final = 30.0
-_Table = TypeVar("_Table", bound=BaseModel)
 
 
 def use_file_copies(config: Config, run_dir: Path, sender: str = PROXY_FILES_SOCKET) -> Config:
@@ -44,7 +43,7 @@ def use_file_copies(config: Config, run_dir: Path, sender: str = PROXY_FILES_SOC
     return config.model_copy(update={"proxy": _replace_file_paths(config.proxy, locate_file)})
 
 
-def _replace_file_paths(table: _Table, locate_file: Callable[[Path], Path]) -> _Table:
+def _replace_file_paths[Table: BaseModel](table: Table, locate_file: Callable[[Path], Path]) -> Table:
     def replace_value(value: Any) -> Any:
         if isinstance(value, dict):
             return {key: replace_value(each) for key, each in value.items()}

@@ -20,7 +20,6 @@ from flightmode.config import Config
 from flightmode.config.proxy import Proxy
 from flightmode.model.hosts.api_and_ssh_address import LOOPBACK_BY_WILDCARD
 from flightmode.model.traffic.proxy_traffic import EVERY_S, NO_ROOM, IdleProbeResult, ProxySample
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.probe")
 
@@ -89,7 +88,7 @@ async def probe_own_port(proxy: Proxy) -> str | None:
         return None
     host = LOOPBACK_BY_WILDCARD.get(proxy.host, proxy.host)
     try:
-        async with limit_time(_WITHIN_S):
+        async with asyncio.timeout(_WITHIN_S):
             reader, writer = await asyncio.open_connection(host, proxy.port)
             try:
                 writer.write(_SSL_REQUEST)

@@ -251,13 +251,13 @@ class TakeoverReceiver:
     """The descriptors of the listening sockets."""
 
     @classmethod
-    def connect_to_old_proxy(cls, run_dir: Path) -> "TakeoverReceiver | None":
+    def connect_to_old_proxy(cls, run_dir: Path) -> TakeoverReceiver | None:
         """Connect to the running proxy.  Returns None if there is none.  Raises TakeOverFailed."""
         link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         link.settimeout(ANSWER_WITHIN_S)
         try:
             link.connect(str(takeover_socket_path(run_dir)))
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             link.close()
             return None
         except OSError as wrong:

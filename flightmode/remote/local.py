@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager, suppress
 from flightmode.errors import HostRefused
 from flightmode.remote.port import CommandStreams, RemoteCommandResult
 from flightmode.remote.terminal import has_terminal, relay_streams
-from flightmode.timeouts import limit_time
 
 
 class LocalHost:
@@ -19,7 +18,7 @@ class LocalHost:
         self.name = name
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
-        async with _start_shell(command, PIPE) as process, limit_time(within_s):
+        async with _start_shell(command, PIPE) as process, asyncio.timeout(within_s):
             said = await process.communicate(stdin or b"")
             return RemoteCommandResult(await process.wait(), *(each.decode(errors="replace") for each in said))
 

@@ -25,7 +25,6 @@ from flightmode.remote.ssh_login import SshLogin
 from flightmode.remote.ssh_master import SILENT_LINK_S, SshMaster
 from flightmode.remote.ssh_pool import open_master
 from flightmode.remote.ssh_session import KILLED, PRINT_MARKS, SshSession
-from flightmode.timeouts import limit_time
 
 __all__ = ["SshHost", "SshLogin"]
 
@@ -68,7 +67,7 @@ class SshHost:
         line = f"exec {self._sudo}{build_sh_call(script, command)}"
         lost = f"{self.name}: lost the SSH connection during `{command[:80]}`"
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 session = await SshSession.start(self._master, line)
                 self._sessions.add(session)
                 try:
@@ -104,7 +103,7 @@ class SshHost:
         script = f"exec {RUN_COMMAND}" if on_terminal else f"{PRINT_MARKS}; exec {RUN_COMMAND}"
         line = f"exec {parent}{self._sudo}{build_sh_call(script, command)}"
         try:
-            async with limit_time(_START_S):
+            async with asyncio.timeout(_START_S):
                 session = await SshSession.start(self._master, line, on_terminal=on_terminal)
         except OSError as wrong:
             why = self._explain_loss(wrong)
@@ -174,7 +173,7 @@ def _wrap_input(stdin: bytes) -> tuple[str, bytes]:
 async def _probe_link(master: SshMaster) -> bool:
     """Whether the host still answers.  ssh's keepalives end a silent link within the time limit."""
     try:
-        async with limit_time(SILENT_LINK_S + 5):
+        async with asyncio.timeout(SILENT_LINK_S + 5):
             with closing(await SshSession.start(master, "true")) as session:
                 await session.finish()
     except OSError:

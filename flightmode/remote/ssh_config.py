@@ -74,7 +74,7 @@ def list_addresses(hostname: str) -> list[str]:
     """Return the IP addresses of a name or an address.  Empty if this computer finds none."""
     try:
         return sorted({canonical_host(str(each[4][0])) for each in socket.getaddrinfo(hostname, None)})
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
 
 

@@ -104,7 +104,7 @@ def _ask_program(argv: list[str], environment: dict[str, str]) -> str:
         done = subprocess.run(
             argv, input=b"", capture_output=True, env=os.environ | environment, timeout=_ASK_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return (done.stdout + done.stderr).decode(errors="replace")
 

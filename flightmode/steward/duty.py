@@ -3,13 +3,11 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.store.stored_reports import ReportReader
-
-T = TypeVar("T")
 
 
 class DutyPlacement(Enum):
@@ -33,7 +31,7 @@ class DutyReports(ReportReader, Protocol):
     All reads of one round use the same snapshot, so they don't show what that round published.
     """
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         """Return the operator's request to a duty."""
 
     async def publish(self, value: object) -> None:

@@ -323,7 +323,7 @@ class FirstAidDuty:
         return outcome, f"{what} was rolled back. {waits if left else 'The queue is gone.'}"
 
     def _evaluate_vacuum(
-        self, act: AppliedRemedy, job: "asyncio.Future[Sequence[str]]", now: PostgresActivity
+        self, act: AppliedRemedy, job: asyncio.Future[Sequence[str]], now: PostgresActivity
     ) -> AppliedRemedy:
         """Judge a vacuum by the age that it has left."""
         is_cured = max(now.xid_age, now.multixact_age) < WRAPAROUND_AGE

@@ -108,7 +108,7 @@ class Steward:
         if duty.alone is not None:
             self._start_duty_if_due(duty, duty.alone, alone=True)
 
-    async def _read_cluster_state(self) -> "_ClusterSnapshot | None":
+    async def _read_cluster_state(self) -> _ClusterSnapshot | None:
         """Read the cluster's state.  Returns None if there is no cluster yet."""
         taken = await self._store.read(keys.cluster_prefix(self._cluster))
         entry = taken.entries.get(keys.state(self._cluster))

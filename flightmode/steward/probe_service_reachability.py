@@ -19,7 +19,6 @@ from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import TICK_S, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("steward.proofs")
 
@@ -86,7 +85,7 @@ class ServiceProver:
 async def _probe_service(need: RequiredService, context: DutyContext) -> str | InconclusiveProof | PartialProof:
     """Return why the try has failed or shown nothing, or ""."""
     try:
-        async with limit_time(WITHIN_S):
+        async with asyncio.timeout(WITHIN_S):
             result = await need.prove(context)
     except FlightmodeError as failure:
         problem = failure.message

@@ -19,7 +19,7 @@ def read_data_major(data_dir: Path) -> int | None:
     """Return the major version of the data, or None if there are none or they can't be read."""
     try:
         return int((data_dir / "PG_VERSION").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -3,6 +3,7 @@
 A URL may contain a password or a token.  So no text from here quotes one.
 """
 
+import asyncio
 import os
 import re
 import socket
@@ -14,7 +15,6 @@ import aiohttp
 from yarl import URL
 
 from flightmode import __version__
-from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 8.0
 """For a page with all its redirects.  It ends before the next look is due."""
@@ -53,7 +53,7 @@ async def probe_page(
     """Ask for the page, and judge the answer.  Never raises."""
     origins: dict[str, None] = {}
     try:
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             is_healthy, evidence = await _follow_redirects(session, page, origins)
     except FAILURES as failure:
         return PageProbeResult(False, describe_request_error(failure, within_s))

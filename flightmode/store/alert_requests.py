@@ -50,7 +50,7 @@ class Acknowledgement:
     """The other acknowledgements of the last minutes.  All share one key, and the steward may not
     have read them yet."""
 
-    def merge_with_previous(self, previous: "Acknowledgement | None") -> "Acknowledgement":
+    def merge_with_previous(self, previous: Acknowledgement | None) -> Acknowledgement:
         """Return this acknowledgement together with the recent ones from the record that it replaces."""
         if previous is None:
             return self

@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable
 from enum import StrEnum
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args, get_origin
+from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 
 from cattrs import BaseConverter, Converter
 from cattrs.strategies import configure_tagged_union
@@ -35,8 +35,6 @@ The store's are shorter; a journal's are longer, and read only once."""
 
 _JSON: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
 
-T = TypeVar("T")
-
 
 def dump(value: object) -> bytes:
     """Encode a value as compact JSON, in the order of its fields."""
@@ -56,7 +54,7 @@ def dump_data(data: dict[str, Any]) -> bytes:
     return _encode_compact_json({_VERSION_KEY: VERSION, **data})
 
 
-def load(kind: type[T], record: bytes | str) -> T:
+def load[T](kind: type[T], record: bytes | str) -> T:
     """Decode a record as a `kind`.  Raises RecordUnreadable."""
     short = len(record) <= _SHORT_BYTES
     any_kind: Any = kind
@@ -72,7 +70,7 @@ def _decode_record(kind: Any, record: bytes | str) -> Any:
     return from_data(kind, data)
 
 
-def load_if_readable(kind: type[T], record: bytes | str) -> T | None:
+def load_if_readable[T](kind: type[T], record: bytes | str) -> T | None:
     """Decode a record, or return None if this version can't read it, as when a newer one wrote it.
 
     Use it only for records that a node can do without.  The cluster's state is not one of them.
@@ -83,7 +81,7 @@ def load_if_readable(kind: type[T], record: bytes | str) -> T | None:
         return None
 
 
-def load_from_snapshot(kind: type[T], taken: "StoreSnapshot", key: str) -> T | None:
+def load_from_snapshot[T](kind: type[T], taken: StoreSnapshot, key: str) -> T | None:
     """Like `load_if_readable`, for the record under `key`.  Also returns None if the key is missing."""
     entry = taken.entries.get(key)
     return None if entry is None else load_if_readable(kind, entry.value)
@@ -100,7 +98,7 @@ def to_data(value: object) -> dict[str, Any]:
     return data
 
 
-def from_data(kind: type[T], data: object) -> T:
+def from_data[T](kind: type[T], data: object) -> T:
     """The opposite of `to_data`.  Raises RecordUnreadable."""
     if not isinstance(data, dict):
         raise RecordUnreadable(f"a {kind.__name__} is not an object: {_truncate_repr(data)}")

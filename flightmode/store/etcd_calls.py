@@ -4,14 +4,12 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.store.etcd_endpoint_selection import EtcdEndpoints, FreshnessFloor
 from flightmode.store.etcd_http_request import EtcdGateway, EtcdRequestFailed
 from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, parse_header
-
-T = TypeVar("T")
 
 HEDGE_S: Final = 0.2
 """How long a read waits for an answer before it also asks the next member.
@@ -32,7 +30,7 @@ def hedge_delay_s(recent_s: Iterable[float], deadline_s: float) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class EtcdCall(Generic[T]):
+class EtcdCall[T]:
     """One unary RPC.  `parse` raises Malformed for an invalid answer."""
 
     path: str
@@ -43,7 +41,7 @@ class EtcdCall(Generic[T]):
 
 
 @dataclass(slots=True)
-class _HedgedRead(Generic[T]):
+class _HedgedRead[T]:
     """The running attempts of one read, and the failures of the finished ones."""
 
     ends_at_s: float
@@ -91,7 +89,7 @@ class EtcdCaller:
         self._recent_s = deque[float](maxlen=8)
         self.floor = FreshnessFloor()
 
-    async def send_write(self, call: EtcdCall[T]) -> T:
+    async def send_write[T](self, call: EtcdCall[T]) -> T:
         """Send a write.  Another member is tried only if no byte was sent yet.
 
         After StoreUnknown, the write may have happened, or may still happen.
@@ -109,7 +107,7 @@ class EtcdCaller:
                 break
         raise self._build_unknown_error(race.failures)
 
-    async def read(self, call: EtcdCall[T]) -> T:
+    async def read[T](self, call: EtcdCall[T]) -> T:
         """Do a linearizable read, asking more and more members until one answers.
 
         Raises StoreUnknown.
@@ -135,7 +133,7 @@ class EtcdCaller:
             await race.cancel_attempts()
         raise self._build_unknown_error(race.failures)
 
-    async def call_member(self, url: str, call: EtcdCall[T], within_s: float | None = None) -> T:
+    async def call_member[T](self, url: str, call: EtcdCall[T], within_s: float | None = None) -> T:
         """Call one specific member.  Raises StoreUnknown.
 
         `within_s` replaces the usual deadline, for a slow call.
@@ -148,7 +146,7 @@ class EtcdCaller:
             raise self._build_unknown_error({url: answer})
         return answer
 
-    async def _try_member(
+    async def _try_member[T](
         self, url: str, call: EtcdCall[T], ends_at_s: float, connect_s: float
     ) -> T | EtcdRequestFailed:
         """Make one request to one member, and record it if the member fails."""
@@ -169,7 +167,7 @@ class EtcdCaller:
         self._endpoints.record_failure(url, self._clock())
         return failure
 
-    def _check_answer_fresh(self, call: EtcdCall[T], answer: Json, floor: FreshnessFloor) -> None:
+    def _check_answer_fresh[T](self, call: EtcdCall[T], answer: Json, floor: FreshnessFloor) -> None:
         """Raise Malformed if the answer is stale or from another cluster.
 
         Otherwise raise the floor.

@@ -89,7 +89,7 @@ class FreshnessFloor:
         if 0 < header.revision < self.revision:
             raise MalformedEtcdAnswer(f"stale answer: revision {header.revision} < {self.revision}")
 
-    def advance(self, header: EtcdHeader) -> "FreshnessFloor":
+    def advance(self, header: EtcdHeader) -> FreshnessFloor:
         """The floor for requests that leave from now on."""
         return FreshnessFloor(
             self.cluster_id or header.cluster_id,

@@ -22,7 +22,6 @@ import aiohttp
 
 from flightmode.model.hosts.host_process_releases import USER_AGENT, release_from_path
 from flightmode.store.etcd_messages import Json, MalformedEtcdAnswer, extract_error_text
-from flightmode.timeouts import limit_time_until
 
 AddressInfo = tuple[Any, ...]
 """One row of `socket.getaddrinfo`."""
@@ -64,7 +63,7 @@ class EtcdGateway:
     @asynccontextmanager
     async def enforce_deadline(self, ends_at_s: float) -> AsyncIterator[None]:
         """Raise TimeoutError at `ends_at_s` of the loop's time, or when the gateway is closed."""
-        async with limit_time_until(ends_at_s) as wait:
+        async with asyncio.timeout_at(ends_at_s) as wait:
             self._waits.add(wait)
             try:
                 yield
@@ -77,7 +76,7 @@ class EtcdGateway:
         async with _translate_http_errors(), self._request(url + path, data, {}, connect_s) as response:
             return _parse_json_object(await response.read(), response.status)
 
-    async def open_watch(self, url: str, requests: AsyncIterator[bytes], connect_s: float) -> "EtcdWatchStream":
+    async def open_watch(self, url: str, requests: AsyncIterator[bytes], connect_s: float) -> EtcdWatchStream:
         """Open a two-way stream of messages, which the caller must close.  Raises Failed."""
         async with _translate_http_errors():
             response = await self._request(url + "/v3/watch", requests, WATCH_HEADERS, connect_s)

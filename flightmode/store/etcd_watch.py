@@ -17,15 +17,14 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.store.etcd_endpoint_selection import EtcdEndpoints, FreshnessFloor
 from flightmode.store.etcd_http_request import EtcdGateway, EtcdRequestFailed
 from flightmode.store.etcd_messages import MalformedEtcdAnswer, WatchMessage, build_watch_request, parse_watch_message
 from flightmode.store.port import StoreChange
 
-T = TypeVar("T")
-Yields = AsyncGenerator[T, None]
+type Yields[T] = AsyncGenerator[T]
 
 PAUSES_S: Final = (0.0, 0.05, 0.1, 0.2, 0.4, 1.0)
 """The pause before the next member is tried, by the number of failures in a row."""
@@ -52,7 +51,7 @@ class EtcdWatch:
         self._heard_s = 0.0
         """When the last message came, by the event loop's clock."""
 
-    async def run(self, prefix: str, from_revision: int) -> AsyncGenerator[tuple[StoreChange, ...], None]:
+    async def run(self, prefix: str, from_revision: int) -> AsyncGenerator[tuple[StoreChange, ...]]:
         """Yield changes until the gateway is closed.  See `Store.watch`."""
         while not self._gateway.closed.is_set():
             url = self._endpoints.urls_by_preference()[0]
@@ -97,7 +96,7 @@ class EtcdWatch:
         finally:
             stream.close()
 
-    async def _await_with_timeout(self, waiting: Coroutine[None, None, T]) -> T:
+    async def _await_with_timeout[T](self, waiting: Coroutine[None, None, T]) -> T:
         try:
             ends_at_s = asyncio.get_running_loop().time() + self._silence_s
             async with self._gateway.enforce_deadline(ends_at_s):

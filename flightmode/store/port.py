@@ -13,16 +13,14 @@ Errors are sorted into two kinds, and only two (S1):
 
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from flightmode.model.cluster.etcd_leader_location import EtcdLeaderLocation
 from flightmode.model.cluster.etcd_space import EtcdSpace
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class StoredRecord(Generic[T]):
+class StoredRecord[T]:
     """A record as it was read.  One that does not exist has its defaults, and revision 0."""
 
     key: str

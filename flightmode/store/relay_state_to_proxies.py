@@ -10,7 +10,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from flightmode.store import etcd_messages, keys
 from flightmode.store.etcd_calls import EtcdCall, EtcdCaller
@@ -24,8 +24,6 @@ from flightmode.store.short_form import strip_history
 
 _SHARED_S: Final = 0.002
 """All proxies ask after a change.  Requests within this time share one read."""
-
-T = TypeVar("T", StoreEntry, StoreChange)
 
 
 class ClusterRecords(Protocol):
@@ -79,7 +77,7 @@ class EtcdProxyRelay:
         except EtcdRequestFailed:
             self._endpoints.record_failure(url, self._clock())
 
-    def _select_shown(self, found: Iterable[T]) -> tuple[T, ...]:
+    def _select_shown[T: (StoreEntry, StoreChange)](self, found: Iterable[T]) -> tuple[T, ...]:
         return tuple(
             replace(x, value=x.value and strip_history(x.value)) for x in found if x.key.startswith(self._shown)
         )

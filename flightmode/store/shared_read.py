@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class SharedRead(Generic[T]):
+class SharedRead[T]:
     """Nobody joins a read that has begun.  So a linearizable read is linearizable for each caller."""
 
     def __init__(self, read: Callable[[], Awaitable[T]], gather_s: float = 0.0) -> None:

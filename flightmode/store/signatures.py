@@ -76,7 +76,7 @@ def mark_keys_exposed(record: bytes) -> bytes | None:
     try:
         data = json.loads(record)
         return codec.dump_data(data | {"is_sealed": False}) if "is_sealed" in data else record
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
 
 
@@ -90,7 +90,7 @@ def decrypt_certificate_keys(secrets: Sequence[str], record: bytes) -> bytes | N
         data = json.loads(record)
         private = json.loads(_build_cipher(secrets).decrypt(data.pop("sealed")))
         data["attempts"]["order"] = private.pop("order")
-    except (InvalidToken, ValueError, TypeError, KeyError):
+    except InvalidToken, ValueError, TypeError, KeyError:
         return None
     return codec.dump_data(data | private)
 
@@ -118,7 +118,7 @@ def _compute_mac(secret: str, key: str, record: bytes, revision: int) -> bytes:
     return hmac.digest(_derive_key(secret, b"sign"), message, "sha256").hex().encode()
 
 
-def _build_cipher(secrets: Sequence[str]) -> "MultiFernet":
+def _build_cipher(secrets: Sequence[str]) -> MultiFernet:
     # Imported here, because it is large, and only a cluster with a web entry needs it.
     from cryptography.fernet import Fernet, MultiFernet
 

@@ -2,20 +2,18 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from flightmode.health.machine_load_history import MachineReadings
 from flightmode.model.monitoring.external_service_probes import NodeProofs
 from flightmode.store import codec, keys
 from flightmode.store.port import Store, StoreSnapshot
 
-T = TypeVar("T")
-
 
 class ReportReader(Protocol):
     """Reads what the stewards have published.  Raises StoreError."""
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         """Return a duty's latest report."""
 
     async def read_readings(self) -> tuple[MachineReadings, ...]:
@@ -30,10 +28,10 @@ class StoredReports:
     take_snapshot: Callable[[], Awaitable[StoreSnapshot]]
     _taken: StoreSnapshot | None = field(default=None, kw_only=True)
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         return await self._read_key(kind, keys.duty_report(self.cluster, duty))
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         return await self._read_key(kind, keys.duty_request(self.cluster, duty))
 
     async def read_readings(self) -> tuple[MachineReadings, ...]:
@@ -42,7 +40,7 @@ class StoredReports:
         found = [await self._read_key(MachineReadings, key) for key in names]
         return tuple(each for each in found if each is not None)
 
-    async def _read_key(self, kind: type[T], key: str) -> T | None:
+    async def _read_key[T](self, kind: type[T], key: str) -> T | None:
         return codec.load_from_snapshot(kind, await self._cached_snapshot(), key)
 
     async def _cached_snapshot(self) -> StoreSnapshot:

@@ -88,7 +88,7 @@ def _read_small_file(path: Path) -> bytes:
 def _parse_report(content: bytes) -> WalSendReport | None:
     try:
         fields = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     match fields:
         case {"problem": str() | None as problem, "begin": int() | None as begin, "older_logs": int(older_logs)}:

@@ -6,7 +6,7 @@ The agents don't run here.  The steps of a plan promote and clone the servers in
 import asyncio
 from dataclasses import dataclass
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.api.routes.backups import Backups, build_backups_answer
 from flightmode.backups import base_backup, retention
@@ -38,8 +38,6 @@ from simulator.backups.wal import SIZE, Data
 from simulator.backups.witness import Log
 from simulator.backups.world import Process, World
 from simulator.memory.store import MemoryCluster, MemoryStore
-
-T = TypeVar("T")
 
 NAME: Final = "main"
 _ARCHIVE_EVERY_S: Final = 25.0
@@ -248,7 +246,7 @@ class Cluster:
 
     # -------------------------------------------------------------- observations
 
-    def report(self, kind: type[T], duty: str) -> T | None:
+    def report[T](self, kind: type[T], duty: str) -> T | None:
         key = keys.duty_report(NAME, duty)
         return codec.load_from_snapshot(kind, self.etcd.snapshot(key), key)
 

@@ -12,11 +12,11 @@ class _MemoryPath:
     def __init__(self, files: dict[str, bytes], name: str = "") -> None:
         self._files, self.name = files, name
 
-    def __truediv__(self, name: str) -> "_MemoryPath":
+    def __truediv__(self, name: str) -> _MemoryPath:
         return _MemoryPath(self._files, name)
 
     @property
-    def parent(self) -> "_MemoryPath":
+    def parent(self) -> _MemoryPath:
         return _MemoryPath(self._files)
 
     def mkdir(self, **_: bool) -> None:

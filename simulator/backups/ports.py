@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from flightmode.errors import (
     ArchiveRefused,
@@ -36,7 +36,6 @@ from simulator.memory.store import MemoryStore
 if TYPE_CHECKING:
     from simulator.backups.cluster import Cluster, Node
 
-T = TypeVar("T")
 
 STORAGE_FAULTS: Final = ("storage_away", "storage_refuses", "storage_loses_answers")
 ETCD_FAULTS: Final = ("etcd_away", "etcd_read_only", "etcd_loses_answers")
@@ -47,7 +46,7 @@ _TIMEOUT_S: Final = 20.0
 class Server:
     """A node's PostgreSQL.  It stands in for `LocalWal`."""
 
-    def __init__(self, process: Process, node: "Node", delay_s: float = 0.02) -> None:
+    def __init__(self, process: Process, node: Node, delay_s: float = 0.02) -> None:
         self._process, self._node, self._delay_s = process, node, delay_s
 
     @property
@@ -106,7 +105,7 @@ class Server:
 class Etcd(MemoryStore):
     """A client of a cluster's etcd."""
 
-    def __init__(self, process: Process, cluster: "Cluster", node: "Node | None") -> None:
+    def __init__(self, process: Process, cluster: Cluster, node: Node | None) -> None:
         super().__init__(cluster.etcd)
         self._process, self._world, self._node = process, process.world, node
 
@@ -132,7 +131,7 @@ class Etcd(MemoryStore):
 class Storage:
     """A client of a cluster's stanza.  It adds the faults to `MemoryArchive`."""
 
-    def __init__(self, process: Process, cluster: "Cluster", node: "Node", *, is_spared: bool = False) -> None:
+    def __init__(self, process: Process, cluster: Cluster, node: Node, *, is_spared: bool = False) -> None:
         """`is_spared`: no fault of the connection hits this client, and it never waits."""
         self._process, self._cluster, self._node = process, cluster, node
         self._world, self._is_spared, self._stanza = process.world, is_spared, cluster.stanza
@@ -142,7 +141,7 @@ class Storage:
         self.met_fault = False
         """A request has failed by a fault of the storage, or by a damaged backup file."""
 
-    async def _ask(self, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    async def _ask[T](self, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         if self._is_spared:
             return await call(*arguments)
         world = self._world

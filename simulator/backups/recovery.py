@@ -9,7 +9,7 @@ import json
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from flightmode.errors import MomentUnreachable, PostgresCommandFailed, PostgresError
 from flightmode.model.backups.backup_archive import RecoveryOutcome, RecoveryTarget, WalCommit, WalSegment
@@ -19,7 +19,6 @@ from simulator.backups import wal
 from simulator.backups.files import directory
 from simulator.backups.wal import SIZE, STEP, Data
 
-T = TypeVar("T")
 Serve = Callable[[str], Awaitable[Path | str | None]]
 
 LABEL: Final = "backup_label"
@@ -43,7 +42,7 @@ class Image:
         return {LABEL: json.dumps([*values, self.damaged]).encode()}
 
     @classmethod
-    def read(cls, files: dict[str, bytes]) -> "Image":
+    def read(cls, files: dict[str, bytes]) -> Image:
         system, commits, *others = json.loads(files[LABEL])
         return cls(system, int(commits, 16), *others)
 
@@ -87,7 +86,7 @@ class Copy:
     def check_free_space(self, needed: int) -> None:
         """The disk is never full."""
 
-    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_disk_guard[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
     async def read_commits(self, segment: Path) -> list[WalCommit]:

@@ -69,7 +69,7 @@ class Data:
     """A commit waits for a standby that is gone."""
     damaged: bool = False
     """A page fails its checksum."""
-    follower: "Data | None" = None
+    follower: Data | None = None
     """The standby that receives each record at once."""
 
     def name(self, number: int) -> str:
@@ -121,7 +121,7 @@ class Data:
         self.follower, self.waits = None, False
         self.write(OTHER)
 
-    def clone(self, *, with_wal: bool = False) -> "Data":
+    def clone(self, *, with_wal: bool = False) -> Data:
         """Return a copy as pg_basebackup makes it.  pg_rewind also copies the older WAL."""
         current = self.name(self.position // SIZE)
         files = {
@@ -132,7 +132,7 @@ class Data:
         new = replace(self, files=files, redo=self.position, slot=None, follower=None)
         return replace(new, waits=False, damaged=False)
 
-    def catch_up(self, primary: "Data") -> bool:
+    def catch_up(self, primary: Data) -> bool:
         """Stream what is missing.  Return False if the histories differ, or the WAL is gone."""
         numbers = range(self.position // SIZE, -(-primary.position // SIZE))
         names = [primary.name(each) for each in numbers]

@@ -3,7 +3,7 @@
 import random
 from collections.abc import Coroutine
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from flightmode.errors import FaultRefused, FaultUnknown, StoreError, StoreUnknown
 from flightmode.health.finding_codes import Warned
@@ -33,8 +33,6 @@ from flightmode.store import codec
 from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 
-T = TypeVar("T")
-
 START_S: Final = 1_800_000_000.0
 NAMES: Final = ("ams", "fra", "wit")
 _KINDS: Final = (NodeKind.DATABASE, NodeKind.DATABASE, NodeKind.WITNESS)
@@ -46,7 +44,7 @@ POLICY: Final = Policy(
 _REJOIN_S: Final = 4.0
 
 
-def done(work: Coroutine[Any, Any, T]) -> T:
+def done[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never waits."""
     try:
         work.send(None)

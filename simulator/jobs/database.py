@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import TypeVar
 
 from flightmode.errors import ServerRefusedConnection
 from flightmode.model.app.jobs import (
@@ -22,7 +21,6 @@ from flightmode.model.app.jobs import (
     ScheduledJob,
 )
 
-T = TypeVar("T")
 Rows = dict[str, JobRun]
 """The runs of the one job, by token."""
 
@@ -71,7 +69,7 @@ class Cluster:
         await asyncio.sleep(random.uniform(0.1, 12))
         self.reached = self.primary
 
-    async def ask(self, statement: Callable[[Server], T]) -> T:
+    async def ask[T](self, statement: Callable[[Server], T]) -> T:
         """Run a statement.  One that changes a row waits for the standby."""
         await asyncio.sleep(self.random.uniform(0.001, 0.05))
         server = self.reached
@@ -100,7 +98,7 @@ class Link:
         self.cluster = cluster
         self.is_cut = False
 
-    async def ask(self, statement: Callable[[Server], T]) -> T:
+    async def ask[T](self, statement: Callable[[Server], T]) -> T:
         """Run a statement, unless the machine is cut off."""
         if not self.is_cut:
             result = await self.cluster.ask(statement)

@@ -52,7 +52,7 @@ class Execution:
 class Machine:
     """One machine of the application."""
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self._world, self.name, self.link = world, name, Link(world.cluster)
         self.has_release = True
         self.supervisors: dict[asyncio.Task[None], JobSupervisor] = {}

@@ -6,13 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from random import Random
-from typing import TypeVar
 
 from flightmode.errors import PostgresError, ServerRefusedConnection
 from flightmode.model.app.worker_lease import GONE_S, ROUND_S, LeaseMemory, LeaseRow
 from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 
-T = TypeVar("T")
 _TICK_S = 2.0
 """How often the script in the worker's unit reads the deadline."""
 
@@ -52,7 +50,7 @@ class WorkerRun:
 class LeaseMachine:
     """One machine: its proxy, its way to the database, its file, and the worker's unit."""
 
-    def __init__(self, world: "LeaseWorld", name: str) -> None:
+    def __init__(self, world: LeaseWorld, name: str) -> None:
         self._world, self.name, self._random = world, name, world.random
         self._speed = self._random.uniform(0.99, 1.01)
         self.is_cut, self.can_run, self.has_disk = False, True, True
@@ -106,7 +104,7 @@ class LeaseMachine:
         if self._run is not None:
             self._run.ended_s, self._run = asyncio.get_running_loop().time(), None
 
-    async def _ask(self, statement: Callable[[], T]) -> T:
+    async def _ask[T](self, statement: Callable[[], T]) -> T:
         stall_s, self.stall_s = self.stall_s, 0.0
         before_s = self._random.choice((0.0, stall_s))
         await asyncio.sleep(before_s + self._random.uniform(0, self._world.lag_s))

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -33,7 +33,6 @@ OUTAGE = {
     "remedy": "x",
     "node": None,
 }
-T = TypeVar("T")
 LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 STATE = {"term": 3, "leader": "ams", "previous": "fra", "reason": "bootstrap"}
 
@@ -102,14 +101,14 @@ class Desk:
 
     cluster: Cluster
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         if kind is WeekReadiness:
             return self.cluster.week  # type: ignore[return-value]
         others = self.cluster.backups if duty == BACKUP_DUTY else self.cluster.book
         found = self.cluster.spoken.get(duty, others)
         return found if isinstance(found, kind) else None
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         wish = self.cluster.wish
         return wish if isinstance(wish, kind) else None
 

@@ -72,7 +72,7 @@ class Nodes:
         parse_config(text)
         self.toml.write_text(text.replace('"{node}"', '"nothing"'))
 
-    def __enter__(self) -> "Nodes":
+    def __enter__(self) -> Nodes:
         self._thread.start()
         assert self._ready.wait(WAIT_S)
         return self

@@ -124,7 +124,7 @@ async def test_old_tls_is_not_served(url: str, tls: Path) -> None:
 async def is_answered(url: str, tls: Path) -> bool:
     try:
         return (await ask("GET", f"{url}/primary", anonymous(tls)))[0] == 200
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         return False
 
 

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import AsyncMock
 from urllib.parse import urlsplit
 
@@ -36,7 +36,6 @@ from flightmode.steward.website_probe import MonitoredPage
 from tests.contract.dependencies_setup import closed_port
 from tests.unit.provision.plan_setup import TEXT
 
-T = TypeVar("T")
 LED = ClusterState("7", 3, "ams", CommitMode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 ENDS = "2031-02-03T04:05:06Z"
 ENDS_S = datetime(2031, 2, 3, 4, 5, 6, tzinfo=UTC).timestamp()
@@ -173,10 +172,10 @@ class Desk:
 
     said: list[DependenciesReport] = field(default_factory=list)
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         return None
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         return None
 
     async def read_readings(self) -> tuple[MachineReadings, ...]:

@@ -15,5 +15,5 @@ def test_python_3_9_is_told_what_to_type(code: str) -> None:
     argv = [bin_dir("python-3.9") / "python", "-Bc", f"compile(open('setup.py').read(), '', 'exec'); {code}"]
     done = subprocess.run(argv, cwd=Path(__file__).parents[2], capture_output=True, text=True)
     assert done.returncode == 1
-    assert done.stderr.startswith("Flightmode needs Python 3.11 or newer, and this is 3.9.")
+    assert done.stderr.startswith("Flightmode needs Python 3.14 or newer, and this is 3.9.")
     assert "uv tool install --python" in done.stderr

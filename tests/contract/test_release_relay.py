@@ -32,7 +32,6 @@ from flightmode.pki.private_files import APPS, write_private
 from flightmode.pki.revoked_serials import REVOKED, render_serials
 from flightmode.pki.runner_token import derive_runner_token
 from flightmode.remote.port import RemoteCommandResult
-from flightmode.timeouts import limit_time
 from tests.wait import WAIT_S
 
 HOST = "127.0.0.1"
@@ -41,7 +40,7 @@ NODE_SECRET = "shared"
 
 
 async def wait_until(is_true: Callable[[], object]) -> None:
-    async with limit_time(WAIT_S):
+    async with asyncio.timeout(WAIT_S):
         while not is_true():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 

@@ -39,7 +39,6 @@ from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki.private_files import write_private
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import TICK_S, Steward, StewardClocks
-from flightmode.timeouts import limit_time
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.dns_services import Row, running
 from tests.unit.steward.duties_setup import World
@@ -191,7 +190,7 @@ def test_a_slow_change_delays_no_other_duty_and_keeps_its_own(bed: Bed) -> None:
         writer = DnsWriter("fra", SITE, bed.provider, bed.cache(), bed.clocks)
         duties = (writer.duty(lambda _: False), Duty("other", DutyPlacement.ANYWHERE, 1.0, other_work))
         with suppress(TimeoutError):
-            async with limit_time(32.0):
+            async with asyncio.timeout(32.0):
                 await Steward("fra", "main", MemoryStore(bed.etcd), duties, bed.clocks).run()
 
     bed.loop.run_until_complete(run_steward())

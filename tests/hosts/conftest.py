@@ -12,7 +12,7 @@ from hosts.logs import keep_logs
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     try:
         return (yield)
     except BaseException as failure:

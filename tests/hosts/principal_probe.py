@@ -57,7 +57,7 @@ def ask(host: str, port: int, path: str, body: str | None, key: str, token: str 
             link.request("GET" if body is None else "POST", path, body, headers)
             with link.getresponse() as answer:
                 return answer.status < 300
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

@@ -255,7 +255,7 @@ class ReleaseLab:
                 link.request("GET", path, headers={"X-Forwarded-For": f"198.18.0.{client}"})
                 answer = link.getresponse()
                 return Visit(began_s, answer.status, answer.read().decode())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Visit(began_s, 0, "")
 
     def list_failures(self, since_s: float) -> list[Visit]:

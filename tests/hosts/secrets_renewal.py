@@ -141,7 +141,7 @@ def _get(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> bool:
     except HTTPError as answer:
         answer.close()
         return answer.code not in (401, 403)
-    except (URLError, ssl.SSLError, ConnectionError):
+    except URLError, ssl.SSLError, ConnectionError:
         return False
     return True
 

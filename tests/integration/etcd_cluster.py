@@ -230,7 +230,7 @@ class EtcdCluster:
 
         await until(done, path)
 
-    async def link(self, i: int) -> "Link":
+    async def link(self, i: int) -> Link:
         """A forwarder in front of member `i`'s client port; see `close_links`."""
         link = Link(self._client_ports[i], self._scheme)
         self._links.append(link)
@@ -265,7 +265,7 @@ class EtcdCluster:
             ):
                 answer: dict[str, Any] = await response.json(content_type=None)
                 return answer if response.status == 200 else None
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
+        except aiohttp.ClientError, TimeoutError, OSError, ValueError:
             return None
 
     async def wait_healthy(self, i: int) -> None:

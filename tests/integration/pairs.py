@@ -166,7 +166,7 @@ class RealPair:
 class _Quiet(World):
     """A simulated world without clients and without agents."""
 
-    def _clients(self, rows: "count[int]") -> None:
+    def _clients(self, rows: count[int]) -> None:
         return
 
 

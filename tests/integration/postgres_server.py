@@ -186,7 +186,7 @@ class Machine:
             pg_major=self.flavour.major,
         )
 
-    def node(self, name: str, **changed: Any) -> "Node":
+    def node(self, name: str, **changed: Any) -> Node:
         """Add a node without starting it. `changed` overrides fields of its configuration."""
         config = replace(self.config(name), **changed)
         home = config.data_dir.parent
@@ -195,7 +195,7 @@ class Machine:
         self.nodes[name] = Node(config)
         return self.nodes[name]
 
-    async def primary(self, name: str = "ams", **changed: Any) -> "Node":
+    async def primary(self, name: str = "ams", **changed: Any) -> Node:
         """Start and prepare a new primary, with a slot for each peer."""
         node = self.node(name, **changed)
         await self.unpack(node.config.data_dir)
@@ -203,7 +203,7 @@ class Machine:
         await node.server.prepare_primary(tuple(peer.name for peer in node.config.peers))
         return node
 
-    async def standby(self, name: str, of: "Node", **changed: Any) -> "Node":
+    async def standby(self, name: str, of: Node, **changed: Any) -> Node:
         """Clone a server, start the clone, and wait until both report that it streams."""
         node = self.node(name, **changed)
         await node.server.clone(of.config.name)
@@ -251,7 +251,7 @@ class Node:
     def log(self) -> Path:
         return self.config.log
 
-    async def launch(self, role: PostgresRole, following: "Node | None" = None, *, admit: bool = True) -> None:
+    async def launch(self, role: PostgresRole, following: Node | None = None, *, admit: bool = True) -> None:
         """Configure and start the server. Don't wait until it answers."""
         to = following.config.name if following else None
         command = await self.server.write_start_config(role, following=to, admit=admit)
@@ -274,7 +274,7 @@ class Node:
                 start_new_session=True,
             )
 
-    async def start(self, role: PostgresRole, following: "Node | None" = None, *, admit: bool = True) -> PostgresView:
+    async def start(self, role: PostgresRole, following: Node | None = None, *, admit: bool = True) -> PostgresView:
         """Start, and wait until it answers in that role."""
         await self.launch(role, following, admit=admit)
         return await self.until(f"it is a {role.value}", lambda seen: seen.run == role.value)

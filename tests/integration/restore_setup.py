@@ -25,7 +25,7 @@ class Scene:
 
     primary: Node
     restoring: NodeRestore
-    steward: "asyncio.Task[None]"
+    steward: asyncio.Task[None]
 
     async def now_s(self) -> float:
         ((now,),) = await self.primary.sql("SELECT extract(epoch FROM clock_timestamp())::float8")

@@ -3,13 +3,10 @@
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from bench.harness import postgres_servers
 from flightmode.demo.lab.lab_interface import Lab
 from tests.failure_logs import keep_logs
-
-AnyLab = TypeVar("AnyLab", bound=Lab)
 
 
 @contextmanager
@@ -20,7 +17,7 @@ def room(prefix: str) -> Iterator[Path]:
 
 
 @asynccontextmanager
-async def with_logs(lab: AnyLab) -> AsyncIterator[AnyLab]:
+async def with_logs[AnyLab: Lab](lab: AnyLab) -> AsyncIterator[AnyLab]:
     """Enter the lab of a whole cluster."""
     async with lab:
         with keep_logs(lab.scratch_dir):

@@ -5,11 +5,8 @@ import re
 import ssl
 from collections.abc import Awaitable
 from contextlib import suppress
-from typing import TypeVar
 
 from tests.integration.object_storage import ObjectStorage
-
-T = TypeVar("T")
 
 _REQUEST = re.compile(rb"(?:GET|HEAD|PUT|POST|DELETE) /\S* HTTP/1\.1\r\n")
 
@@ -42,7 +39,7 @@ class Relay:
                 await sink.drain()
         sink.close()
 
-    async def counts(self, name: str, call: Awaitable[T]) -> T:
+    async def counts[T](self, name: str, call: Awaitable[T]) -> T:
         before = self._count
         result = await call
         self.most[name] = max(self.most.get(name, 0), self._count - before)

@@ -159,7 +159,7 @@ class Listener:
         self.heard: list[tuple[float, FenceEvent]] = []
         self._task: asyncio.Task[None] | None = None
 
-    async def __aenter__(self) -> "Listener":
+    async def __aenter__(self) -> Listener:
         self._task = asyncio.create_task(self._listen())
         marker = self._client
 

@@ -167,7 +167,7 @@ async def connects(port: int) -> bool:
     try:
         async with asyncio.timeout(0.2):
             _, writer = await asyncio.open_connection("127.0.0.1", port)
-    except (TimeoutError, OSError):
+    except TimeoutError, OSError:
         return False
     writer.close()
     return True

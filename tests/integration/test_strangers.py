@@ -71,7 +71,7 @@ async def crowd(here: Live, node: str) -> AsyncIterator[list[int]]:
                 async with session.get(url) as answer:
                     await answer.read()
                     answers.append(answer.status)
-            except (aiohttp.ClientError, OSError, TimeoutError):
+            except aiohttp.ClientError, OSError, TimeoutError:
                 await asyncio.sleep(0.1)
 
     connector = aiohttp.TCPConnector(ssl=tls, limit=0)

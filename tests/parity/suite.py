@@ -140,7 +140,7 @@ def _end_what_is_left(base: Path) -> None:
         try:
             if f"{base}/".encode() in place.read_bytes():
                 os.kill(int(place.parent.name), signal.SIGKILL)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # The process has exited meanwhile.
 
 

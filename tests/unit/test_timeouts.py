@@ -15,7 +15,7 @@ async def clean_up(is_cancelled_again):
     try:
         await asyncio.Event().wait()
     finally:
-        async with limit_time(0):
+        async with asyncio.timeout(0):
             if is_cancelled_again:
                 asyncio.get_running_loop().call_soon(me.cancel)
             await asyncio.Event().wait()

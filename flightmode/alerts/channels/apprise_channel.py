@@ -22,7 +22,6 @@ from flightmode.alerts.channels.port import Notification
 from flightmode.errors import NotDelivered
 from flightmode.process import run_program
 from flightmode.process.python_module import module_argv
-from flightmode.timeouts import limit_time
 
 _CHILD_MODULE: Final = "flightmode.alerts.channels.apprise_child"
 _CHILD_TIMEOUT_S: Final = 45.0
@@ -59,7 +58,7 @@ class AppriseChannel:
             stderr=asyncio.subprocess.DEVNULL,
         )
         try:
-            async with limit_time(_CHILD_TIMEOUT_S):
+            async with asyncio.timeout(_CHILD_TIMEOUT_S):
                 await child.communicate(request.encode())
         except TimeoutError:
             raise NotDelivered(f"{self.label} did not answer within {_CHILD_TIMEOUT_S:.0f} s") from None
@@ -115,7 +114,7 @@ async def try_connection(url: str) -> None:
     if not host:
         raise NotDelivered("its address is no valid URL")
     try:
-        async with limit_time(REQUEST_TIMEOUT_S):
+        async with asyncio.timeout(REQUEST_TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, port, happy_eyeballs_delay=0.25)
     except (OSError, ValueError) as failure:
         raise _build_connection_error(port, failure) from None
@@ -125,7 +124,7 @@ async def try_connection(url: str) -> None:
 async def try_mail_server(url: str) -> None:
     """Run `probe_smtp_server` in a thread, with an overall deadline.  Raises NotDelivered."""
     try:
-        async with limit_time(_MAIL_PROBE_TIMEOUT_S):
+        async with asyncio.timeout(_MAIL_PROBE_TIMEOUT_S):
             await asyncio.to_thread(probe_smtp_server, url)
     except TimeoutError as failure:
         raise _build_blocked_port_error(urlsplit(url).port or 0, failure) from None

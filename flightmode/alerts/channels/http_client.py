@@ -10,6 +10,7 @@ machine's IPv4 address is usually its own.  Each address family has its own quot
 Source: `roles/ntfy/templates/server.yml.j2` of binwiederhier/ntfy-ansible.
 """
 
+import asyncio
 import json
 import math
 import socket
@@ -24,7 +25,6 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from flightmode.errors import NotDelivered
-from flightmode.timeouts import limit_time
 
 REQUEST_TIMEOUT_S: Final = 10.0
 _FAMILY_CONNECT_TIMEOUT_S: Final = 2.5
@@ -96,7 +96,7 @@ class ProviderHttpClient:
     async def _send_request(self, method: str, path: str, **options: Any) -> ProviderReply:
         """Return the response, whatever its status.  Raises NotDelivered if none arrives in time."""
         try:
-            async with limit_time(REQUEST_TIMEOUT_S):
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 return await self._exchange(method, path, options)
         except _REQUEST_FAILURES as failure:
             raise NotDelivered(f"{self.label} can't be reached: {type(failure).__name__}") from None
@@ -206,7 +206,7 @@ def _read_json_number(body: bytes, *keys: str) -> float:
         value = json.loads(body)
         for key in keys:
             value = value[key]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return 0.0
     return float(value) if isinstance(value, int | float) and value > 0 else 0.0
 

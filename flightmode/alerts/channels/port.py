@@ -8,7 +8,7 @@ the length of a message, so the channels shorten theirs with `truncate_middle`.
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import structlog
 
@@ -21,9 +21,6 @@ RINGS_S: Final = 10800
 GAP: Final = " […]"
 """Marks the place where a text was shortened."""
 _RECEIPT_SEPARATOR: Final = "|"
-
-Target = TypeVar("Target")
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +114,7 @@ def _receipt_for_target(joined_receipt: str, index: int) -> str:
     return receipts[index] if index < len(receipts) else ""
 
 
-async def call_all_targets(
+async def call_all_targets[Target, Result](
     targets: Sequence[Target], call: Callable[[int, Target], Awaitable[Result]]
 ) -> dict[int, Result]:
     """Call each target in turn, and return the results by index.  Raises NotDelivered if all of them fail."""

@@ -169,7 +169,7 @@ class MessageUsage:
     burst: float = 0.0
     """How many it accepted shortly before.  The number falls by one every `_BURST_DRAIN_S`."""
 
-    def counts_at_time(self, wall_s: float) -> "MessageUsage":
+    def counts_at_time(self, wall_s: float) -> MessageUsage:
         """Return the counts as of that time."""
         is_same_day = wall_s // DAY_S == self.wall_s // DAY_S
         today = self.today if is_same_day else 0

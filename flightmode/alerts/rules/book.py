@@ -245,15 +245,15 @@ class AlertBook:
                 return alert
         return None
 
-    def with_newest_term(self, term: int) -> "AlertBook":
+    def with_newest_term(self, term: int) -> AlertBook:
         """Return the book with `term` as the newest one observed."""
         return replace(self, term=term)
 
-    def mark_digest_sent(self, wall_s: float) -> "AlertBook":
+    def mark_digest_sent(self, wall_s: float) -> AlertBook:
         """Return the book with the daily digest recorded as sent."""
         return replace(self, digest_wall_s=wall_s)
 
-    def mark_weekly_mail_sent(self, wall_s: float) -> "AlertBook":
+    def mark_weekly_mail_sent(self, wall_s: float) -> AlertBook:
         """Return the book with the weekly mail recorded as sent."""
         return replace(self, week_wall_s=wall_s)
 

@@ -2,7 +2,6 @@
 
 import uuid
 from dataclasses import dataclass
-from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -38,9 +37,6 @@ from flightmode.store.alert_requests import (
 )
 from flightmode.store.port import Compare, Put, Store, StoreSnapshot
 from flightmode.store.stored_reports import decode_node_proofs
-
-T = TypeVar("T")
-
 
 _TRIES = 5
 _UNWATCHED_S = 120.0
@@ -299,7 +295,7 @@ async def _write_duty_request(store: Store, cluster: str, name: str, value: obje
     await store.commit((), (Put(keys.duty_request(cluster, name), codec.dump(value)),))
 
 
-def _decode_entry(kind: type[T], taken: StoreSnapshot, key: str) -> T | None:
+def _decode_entry[T](kind: type[T], taken: StoreSnapshot, key: str) -> T | None:
     entry = taken.entries.get(key)
     return None if entry is None else codec.load_if_readable(kind, entry.value)
 

@@ -1,6 +1,6 @@
 """The request and response bodies of the API, apart from /status."""
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from pydantic import BaseModel, ConfigDict, Field, RootModel, ValidationError
 
@@ -15,10 +15,8 @@ if TYPE_CHECKING:
 _MOST_BYTES: Final = 65536
 _LARGEST: Final = 2**63
 
-Kind = TypeVar("Kind", bound=BaseModel)
 
-
-async def parse_body(request: "Request", kind: type[Kind]) -> Kind:
+async def parse_body[Kind: BaseModel](request: Request, kind: type[Kind]) -> Kind:
     """The request's JSON; an empty one counts as {}.  Raises RequestWrong."""
     data = b""
     async for chunk in request.stream():

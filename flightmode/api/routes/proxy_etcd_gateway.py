@@ -123,7 +123,7 @@ async def _parse_first_json_line(request: Request) -> Json:
             break
     try:
         asked = json.loads(data.partition(b"\n")[0])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         asked = None
     if not isinstance(asked, dict):
         raise RequestWrong("the request is not a JSON object")

@@ -42,7 +42,7 @@ class ReportedFindings:
 async def _await_concerns(look: Awaitable[list[Finding]], node: str) -> list[Finding]:
     try:
         return await asyncio.wait_for(look, _WITHIN_S)
-    except (FlightmodeError, TimeoutError):
+    except FlightmodeError, TimeoutError:
         return [Unseen.build_finding("etcd or a node does not answer", node)]
 
 

@@ -127,7 +127,7 @@ class AccessControl:
         return self.classify_certificate(name, fingerprint) is not CallerKind.ANYBODY
 
     def authorize(
-        self, request: "Request", kinds: frozenset[CallerKind], *, changes: bool, takes_bytes: bool = False
+        self, request: Request, kinds: frozenset[CallerKind], *, changes: bool, takes_bytes: bool = False
     ) -> None:
         """Check that the caller is of one of these kinds, and note it for `caller_of`.
 
@@ -147,16 +147,16 @@ class AccessControl:
             _reject_cross_site(request, "application/octet-stream" if takes_bytes else "application/json")
         request.state.caller = caller
 
-    def _is_revoked(self, request: "Request") -> bool:
+    def _is_revoked(self, request: Request) -> bool:
         serial = request.scope.get("extensions", {}).get("tls", {}).get("client_cert_serial")
         return serial is not None and int(serial, 16) in self.read_revoked()
 
-    def _has_runner_token(self, request: "Request", name: str) -> bool:
+    def _has_runner_token(self, request: Request, name: str) -> bool:
         if name not in self.apps or not self.node_secret:
             return False
         return _has_bearer(request, derive_runner_token(self.node_secret, name))
 
-    def _identify_callers(self, request: "Request") -> Iterator[ApiCaller]:
+    def _identify_callers(self, request: Request) -> Iterator[ApiCaller]:
         """Yield everything that the request proves."""
         name, fingerprint = _read_client_certificate(request)
         kind = self.classify_certificate(name, fingerprint)
@@ -172,24 +172,24 @@ class AccessControl:
         yield ApiCaller(CallerKind.ANYBODY, "")
 
 
-def _has_bearer(request: "Request", token: str) -> bool:
+def _has_bearer(request: Request, token: str) -> bool:
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
     is_same = hmac.compare_digest(given.strip().encode(), token.encode())
     return is_same and scheme.lower() == "bearer"
 
 
-def caller_of(request: "Request") -> ApiCaller:
+def caller_of(request: Request) -> ApiCaller:
     """Return the caller that `AccessControl.authorize` has admitted."""
     caller: ApiCaller = request.state.caller
     return caller
 
 
-def is_authenticated(request: "Request") -> bool:
+def is_authenticated(request: Request) -> bool:
     """Whether the caller may read the names of roles and databases."""
     return caller_of(request).kind in KNOWN
 
 
-def may_read_full_status(request: "Request") -> bool:
+def may_read_full_status(request: Request) -> bool:
     """Whether the caller gets /status with nothing hidden."""
     return is_authenticated(request) or caller_of(request).kind is CallerKind.CI
 
@@ -223,7 +223,7 @@ def _build_denied_error(caller: ApiCaller, shown: str | None, kinds: frozenset[C
 _OF_FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data", "text/plain")
 
 
-def _reject_cross_site(request: "Request", expected_type: str) -> None:
+def _reject_cross_site(request: Request, expected_type: str) -> None:
     """Raise NotAllowed or RequestWrong for a request that another site's page could have caused."""
     headers = request.headers
     origin = headers.get("origin")
@@ -236,7 +236,7 @@ def _reject_cross_site(request: "Request", expected_type: str) -> None:
         raise RequestWrong(text, hint="flightmode --help")
 
 
-def _read_client_certificate(request: "Request") -> tuple[str | None, str | None]:
+def _read_client_certificate(request: Request) -> tuple[str | None, str | None]:
     """Return the name and the fingerprint of the client's certificate, if there is one.
 
     The server puts them into the ASGI scope.  No header can fake them.

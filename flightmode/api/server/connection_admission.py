@@ -18,7 +18,6 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.api.server.detect_browser import is_browser
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("api.door")
 
@@ -110,7 +109,7 @@ class ConnectionGate:
     _answers: dict[str, _RateLimiter] = field(default_factory=dict)
 
     @classmethod
-    def from_addresses(cls, known: Iterable[str], admits: Iterable[str] = ()) -> "ConnectionGate":
+    def from_addresses(cls, known: Iterable[str], admits: Iterable[str] = ()) -> ConnectionGate:
         """Build it from addresses and networks as text.  Host names in `known` are ignored."""
         addresses = frozenset(filter(None, map(_normalize_ip, known)))
         return cls(addresses, tuple(ip_network(each, strict=False) for each in admits))
@@ -187,7 +186,7 @@ class ConnectionGate:
             began_s = loop.time()
             guest.greeted_s = began_s
             if for_browsers is not None:
-                async with limit_time(HANDSHAKE_S):
+                async with asyncio.timeout(HANDSHAKE_S):
                     if await is_browser(link):
                         tls = for_browsers() or tls
             left_s = max(began_s + HANDSHAKE_S - loop.time(), BETWEEN_HANDSHAKES_S)

@@ -16,7 +16,6 @@ from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 from flightmode.api.server.connection_admission import BrowserContext, ClientConnection, ConnectionGate
 from flightmode.model.hosts.deputy_certificate_names import fingerprint_of
 from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
-from flightmode.timeouts import limit_time
 
 _GRACE_S = 1
 REQUEST_S = 5.0
@@ -84,7 +83,7 @@ class ApiServer:
         if not self._receiving.cancelled():
             self._receiving.result()
 
-    def _create_protocol(self, guest: ClientConnection) -> "PeerProtocol":
+    def _create_protocol(self, guest: ClientConnection) -> PeerProtocol:
         protocol = PeerProtocol(self._config, self._server.server_state, {})
         protocol.door, protocol.guest, protocol.knows = self._door, guest, self._knows
         return protocol
@@ -111,7 +110,7 @@ class _QuietServer(uvicorn.Server):
         """Renew the header `Date` each second.  uvicorn would wake ten times as often, to look for a stop."""
         while not await self.on_tick(0):
             with suppress(TimeoutError):
-                async with limit_time(1):
+                async with asyncio.timeout(1):
                     await self._stopped.wait()
 
     @contextmanager

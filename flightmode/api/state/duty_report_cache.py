@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -16,10 +16,8 @@ _log = structlog.get_logger("api.reports")
 
 _EVERY_S: Final = 5.0
 
-T = TypeVar("T")
 
-
-async def follow_duty_report(kind: type[T], store: Store, cluster: str, duty: str) -> AsyncIterator[T | None]:
+async def follow_duty_report[T](kind: type[T], store: Store, cluster: str, duty: str) -> AsyncIterator[T | None]:
     """Yield the duty's report every few seconds, while etcd answers."""
     key = keys.duty_report(cluster, duty)
     while True:

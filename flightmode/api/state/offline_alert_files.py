@@ -29,7 +29,7 @@ class StewardFiles:
         """Return the steward's copy of the book, or None if it has no readable one."""
         try:
             return codec.load(AlertBook, (self.room / BOOK_COPY_FILE).read_bytes())
-        except (OSError, FlightmodeError):
+        except OSError, FlightmodeError:
             return None
 
     def export_alert_book(self, node: str) -> OfflineBook | None:
@@ -55,6 +55,6 @@ class StewardFiles:
         path = self.room / OFFLINE_ACK_FILE
         try:
             before = codec.load(Acknowledgement, path.read_bytes())
-        except (OSError, FlightmodeError):
+        except OSError, FlightmodeError:
             before = None
         write_private(path, codec.dump(answer.merge_with_previous(before)))

@@ -68,7 +68,7 @@ def read_major_upgrades(data_dir: Path) -> tuple[StanzaUpgrade, ...]:
         return ()
     except OSError as failure:
         raise ArchiveError(f"can't read {path}: {failure.strerror}") from None
-    except (ValueError, TypeError, BaseValidationError):
+    except ValueError, TypeError, BaseValidationError:
         raise _build_damaged_error(path) from None
 
 
@@ -106,7 +106,7 @@ def load_ancestry(text: str) -> Ancestry | None:
     """Decode an ancestry, or return None if it is damaged.  Fields that a later release adds are ignored."""
     try:
         return _CONVERTER.structure(json.loads(text), Ancestry) or None
-    except (ValueError, TypeError, BaseValidationError):
+    except ValueError, TypeError, BaseValidationError:
         return None
 
 
@@ -146,11 +146,11 @@ def decrypt_old_passphrase(origin: ClusterOrigin, passphrase: str) -> str | None
 
     try:
         return _build_cipher(passphrase).decrypt(origin.sealed_passphrase).decode()
-    except (InvalidToken, ValueError):
+    except InvalidToken, ValueError:
         return None
 
 
-def _build_cipher(passphrase: str) -> "Fernet":
+def _build_cipher(passphrase: str) -> Fernet:
     """Derive the cipher of a seal.  A fast hash is enough, because a passphrase that seals is random."""
     # The library loads slowly, and only a cluster with a renewed passphrase needs it here.
     from cryptography.fernet import Fernet

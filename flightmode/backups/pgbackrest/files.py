@@ -30,7 +30,6 @@ from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import ArchiveError, ArchiveUnreachable
 from flightmode.model.hosts.durable_shell import render_durable_write
 from flightmode.process.progress import require_progress
-from flightmode.timeouts import limit_time
 
 REQUEST_TIMEOUT_S: Final = 60.0
 """The timeout for a query, or for storing one small file or one WAL segment."""
@@ -115,7 +114,7 @@ async def upload(config: ArchiveConfig, name: str, content: bytes | IO[bytes], w
     temporary_path = f"{path}.{secrets.token_hex(4)}.tmp"
     time_limit: AbstractAsyncContextManager[object]
     if isinstance(content, bytes):
-        time_limit = limit_time(within_s)
+        time_limit = asyncio.timeout(within_s)
     else:
         # Rewind by way of the end, so that the descriptor moves too, and not only Python's buffer.
         content.seek(0, os.SEEK_END)
@@ -187,7 +186,7 @@ def _path_to_delete(config: ArchiveConfig, name: str) -> str:
 @asynccontextmanager
 async def _limit_deletion(name: str, within_s: float) -> AsyncIterator[None]:
     try:
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             yield
     except TimeoutError:
         text = f"the backup storage did not answer within {within_s:g} s (deleting {name})"

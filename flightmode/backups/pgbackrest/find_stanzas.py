@@ -11,7 +11,6 @@ import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
@@ -29,8 +28,6 @@ from flightmode.model.backups.backup_archive import ArchiveGapCause, StoredFile,
 from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StoredCluster
 
 _log = structlog.get_logger("repository.inherited_wal")
-
-T = TypeVar("T")
 
 
 class StanzaFinder:
@@ -184,7 +181,7 @@ class PairedStanzaFinder(StanzaFinder):
             raise join_storage_errors(self.failures)
         return merge_stored_clusters(clusters)
 
-    async def _ask_both(self, query: Callable[[StanzaFinder], Awaitable[T]]) -> list[T]:
+    async def _ask_both[T](self, query: Callable[[StanzaFinder], Awaitable[T]]) -> list[T]:
         """Query both storages at once, and return their answers, the first storage's first.
 
         A storage that fails is added to `failures`, and is not asked again.  Raises ArchiveError if neither answers.

@@ -98,7 +98,7 @@ class PgBackRest:
 
     # Which stanza the client uses
 
-    def read_only_client(self, stanza: str, copy_dir: Path) -> "PgBackRest":
+    def read_only_client(self, stanza: str, copy_dir: Path) -> PgBackRest:
         """Return a client that only reads `stanza`, for a restore into `copy_dir`.
 
         pgBackRest hands out WAL only for a data directory with the stanza's system identifier.
@@ -107,7 +107,7 @@ class PgBackRest:
         client._pinned_config = replace(self._node_config, stanza=stanza, data_dir=copy_dir)
         return client
 
-    def old_stanza_client(self, stanza: str) -> "EndedStanza":
+    def old_stanza_client(self, stanza: str) -> EndedStanza:
         """Return a client for a stanza that this cluster wrote before its current one."""
         client = EndedStanza(self._node_config, self._timeout_s)
         client._pinned_config = replace(self._node_config, stanza=stanza)
@@ -570,7 +570,7 @@ async def read_own_index(config: ArchiveConfig, path: str, expected: Sections) -
     """Return a stored index.  Raises ArchiveTaken unless it describes the same cluster as `expected`."""
     try:
         index = await read_index(config, path, config.secrets[PASSPHRASE])
-    except (ArchiveUnreachable, ArchiveRefused):
+    except ArchiveUnreachable, ArchiveRefused:
         raise
     except ArchiveError as failure:
         text = f"{path} in {config.section} has a different passphrase, or is damaged: {failure.message}"

@@ -159,7 +159,7 @@ def _read_retry_after_s(response: S3Response) -> float:
     try:
         now = parsedate_to_datetime(response.headers["date"]) if "date" in response.headers else datetime.now(UTC)
         return (parsedate_to_datetime(retry_after) - now).total_seconds()
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return 0.0
 
 

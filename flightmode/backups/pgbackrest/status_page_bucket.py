@@ -69,7 +69,7 @@ class StatusBucket:
         try:
             now = parsedate_to_datetime(response.headers["date"])
             last_modified = parsedate_to_datetime(response.headers["last-modified"])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
         return (now - last_modified).total_seconds()
 

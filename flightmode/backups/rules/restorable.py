@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.model.backups.backup_archive import (
     ArchiveGap,
@@ -27,8 +27,6 @@ from flightmode.model.backups.backup_archive import (
 from flightmode.model.wal.longest_history import Base, Copy, WalRange, find_shared_end
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
-
-T = TypeVar("T")
 
 DAMAGE_ALARM_S: Final = 86400.0
 """How long damage in the storage raises an alarm. A gap itself stays in `backup list` until it expires."""
@@ -295,7 +293,7 @@ def known_gap_found_time(gaps: Iterable[ArchiveGap], begin: Lsn, end: Lsn, cause
     return None
 
 
-def segments_to_verify_on_day(stored: Sequence[T], day: int, at_least: int) -> Sequence[T]:
+def segments_to_verify_on_day[T](stored: Sequence[T], day: int, at_least: int) -> Sequence[T]:
     """Return the segments to read back on that day (B7). Every segment has its turn within a month."""
     batch_size = max(at_least, math.ceil(len(stored) / _VERIFY_WITHIN_DAYS))
     batch_count = max(1, math.ceil(len(stored) / batch_size))

@@ -65,7 +65,7 @@ class StorageRole(StrEnum):
     SECOND = "second"
 
     @property
-    def other(self) -> "StorageRole":
+    def other(self) -> StorageRole:
         return StorageRole.SECOND if self is StorageRole.FIRST else StorageRole.FIRST
 
 

@@ -165,7 +165,7 @@ def _parse_time_text(typed: str, now_s: float, zone: tzinfo, *, ahead: bool) -> 
         readings = _list_readings(text, now_s, zone, ahead=ahead)
         if len(readings) == 1:
             return _to_unambiguous_timestamp(readings[0], zone)
-    except (ValueError, OverflowError, KeyError, OSError):
+    except ValueError, OverflowError, KeyError, OSError:
         advice = f"{typed!r} is not a valid time: write it like {_EXAMPLES}"
         raise MomentUnclear(advice, case=ErrorCase.NOT_A_TIME) from None
     choices = " or ".join(f'"{reading.isoformat(" ")}" ({reading.day} {reading:%B})' for reading in readings)

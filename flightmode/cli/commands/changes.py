@@ -107,7 +107,7 @@ def _format_table(rows: list[tuple[str, ...]]) -> Iterator[str]:
     """Lay out the rows.  If they are too wide, the changes go below their transaction's ID."""
     titled = [("ID", "time", "database", "table", "change"), *rows]
     widths = [max(map(len, column)) for column in zip(*titled, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in titled]
+    lines = ["  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in titled]
     if not is_wrapping_enabled() or max(map(len, lines)) <= out.width:
         yield from lines
         return

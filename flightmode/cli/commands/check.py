@@ -92,7 +92,7 @@ def _check_project(cluster_dir: ClusterDir) -> list[Finding]:
         warnings = [advise(each) for each in check_app(cluster_dir.config, home)]
     except ProjectUnfit as unfit:
         return [alarm(f"{unfit.code}: {unfit.message}", unfit.hint_text)]
-    except (AppSecretsWrong, FileUnsafe):
+    except AppSecretsWrong, FileUnsafe:
         return [advise("the project is checked once the secrets are right")]
     image = cluster_dir.config.app.image
     if image is not None and image.dockerfile is None:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import typer
 
@@ -31,8 +31,6 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.parts.drills.operations.drill_client import DrillClient, refuse_during_drill
 from flightmode.store import codec
-
-T = TypeVar("T")
 
 drill = typer.Typer(name="drill")
 
@@ -63,7 +61,7 @@ class _DrillOptions:
     tls: Path | None
     json: bool
 
-    def run_with_client(self, work: Callable[[DrillClient], Awaitable[T]]) -> T:
+    def run_with_client[T](self, work: Callable[[DrillClient], Awaitable[T]]) -> T:
         async def connected() -> T:
             async with operator_client(
                 self.cluster_dir, self.cluster_dir.find_operator_cert(self.tls, None)

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import typer
 
@@ -21,8 +21,6 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.entry.operations import drain as wishes
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_until_ready
-
-T = TypeVar("T")
 
 Machine = Annotated[str, typer.Argument(help="A machine that runs the application.", metavar="MACHINE")]
 Within = Annotated[int, typer.Option("--within", metavar="SECONDS", help="How long to wait.", min=0)]
@@ -158,7 +156,7 @@ def maintenance(
     _print_result(done, text, {"maintenance": on}, json=json)
 
 
-def _run_entry_action(
+def _run_entry_action[T](
     config: Path, tls: Path | None, act: Callable[[ClusterClient], Awaitable[T]], *, is_guarded: bool = False
 ) -> T:
     cluster_dir = load_cluster_dir(config)

@@ -139,7 +139,7 @@ def _warn_about_project(cluster_dir: ClusterDir, report: Report) -> None:
         warnings = check_app(cluster_dir.config, cluster_dir.home)
     except ProjectUnfit as unfit:
         warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
-    except (AppSecretsWrong, FileUnsafe):
+    except AppSecretsWrong, FileUnsafe:
         return  # The plan of each machine that needs the secrets refuses them.
     except Exception as failure:
         # The readers guess about code that nobody here has seen.

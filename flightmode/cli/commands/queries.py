@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import typer
 
@@ -23,7 +23,6 @@ from flightmode.parts.queries.rules.cost_sums import choose_fullest_periods, sum
 from flightmode.parts.queries.rules.stop_refusals import check_may_stop
 from flightmode.store import codec
 
-T = TypeVar("T")
 Connect = Callable[[], ClusterClient]
 
 _HELP: Final = "flightmode queries --help"
@@ -78,7 +77,7 @@ def queries(
         _show_sessions(connect, json=json)
 
 
-def _ask_nodes(connect: Connect, path: str, kind: type[T]) -> QueryAnswers[T]:
+def _ask_nodes[T](connect: Connect, path: str, kind: type[T]) -> QueryAnswers[T]:
     async def ask() -> QueryAnswers[T]:
         async with connect() as cluster:
             return await ask_all_nodes(cluster, path, kind)
@@ -86,7 +85,7 @@ def _ask_nodes(connect: Connect, path: str, kind: type[T]) -> QueryAnswers[T]:
     return asyncio.run(ask())
 
 
-def _report_failures(answers: QueryAnswers[T]) -> dict[str, str]:
+def _report_failures[T](answers: QueryAnswers[T]) -> dict[str, str]:
     """Print why nodes are missing, and return it for `--json`."""
     for failure in answers.failures.values():
         err.print(f"Left out: {failure.message}. Next: {failure.hint}")

@@ -1,17 +1,13 @@
 """Builds a table of flightmode.toml from a command's options."""
 
-from typing import TypeVar
-
 from pydantic import ValidationError
 
 from flightmode.config.section import Section
 from flightmode.config.text.describe_fields import describe_allowed_values
 from flightmode.errors import RequestWrong
 
-Table = TypeVar("Table", bound=Section)
 
-
-def section_from_cli_options(kind: type[Table], hint: str, **options: object) -> Table:
+def section_from_cli_options[Table: Section](kind: type[Table], hint: str, **options: object) -> Table:
     """Validate options that are named like the table's keys.  Raises RequestWrong."""
     try:
         return kind.model_validate(options)

@@ -58,7 +58,7 @@ def _key_path_in_fragment(fragment: str) -> Path:
     """Return the keys in a TOML fragment, outermost first.  Empty if it is not valid TOML."""
     try:
         value: Any = tomllib.loads(fragment)
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         return ()
     path: list[str | int] = []
     while isinstance(value, (dict, list)) and value:

@@ -23,7 +23,6 @@ from flightmode.model.cluster.view import View
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.python_module import module_argv
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("daemon.telling")
 
@@ -214,7 +213,7 @@ class _ApiProcess:
         missed = 0
         while missed < _BEATS_MISSED:
             try:
-                async with limit_time(beat_s):
+                async with asyncio.timeout(beat_s):
                     await spoke.wait()
                 spoke.clear()
                 missed = 0
@@ -228,7 +227,7 @@ class _ApiProcess:
         """Close the link, which ends the process.  Kill it if it takes too long."""
         self.link.close()
         with contextlib.suppress(TimeoutError):
-            async with limit_time(_ENDS_WITHIN_S):
+            async with asyncio.timeout(_ENDS_WITHIN_S):
                 await self.process.wait()
         if self.process.returncode is None:
             self.process.kill()

@@ -14,7 +14,6 @@ from flightmode.model.cluster.policy import Policy
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.process.systemd_watchdog import notify_systemd
 from flightmode.store import keys
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("daemon.relief")
 
@@ -47,7 +46,7 @@ async def take_over_as_agent(
         await wait_until_safe_to_swap(adapters, policy)
         turn.stop_stand_in()
     try:
-        async with limit_time(_ENDS_WITHIN_S):
+        async with asyncio.timeout(_ENDS_WITHIN_S):
             await turn.acquire()
     except TimeoutError:
         raise PortTaken(
@@ -69,10 +68,10 @@ async def take_over_as_stand_in(
     await wait_until_safe_to_swap(adapters, policy)
     notify_systemd("READY=1\nSTATUS=ready to stand in when the agent exits")
     try:
-        async with limit_time(_NEEDED_WITHIN_S):
+        async with asyncio.timeout(_NEEDED_WITHIN_S):
             await turn.acquire()
             listening = await _bind_when_port_free(bind, _NEEDED_WITHIN_S)
-    except (TimeoutError, PortTaken):
+    except TimeoutError, PortTaken:
         return None
     notify_systemd("STATUS=standing in until the next agent has loaded")
     return listening

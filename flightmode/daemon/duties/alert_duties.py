@@ -244,6 +244,6 @@ def _load_time_zone(name: str) -> tzinfo:
     """
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         _log.warning("unknown time zone: using UTC", zone=name)
         return ZoneInfo("UTC")

@@ -27,7 +27,6 @@ from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 from flightmode.parts.app.workers.local_app_state import AppWatcher
 from flightmode.pki import read_secret
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.workers")
 
@@ -64,7 +63,7 @@ class LocalWorkers:
         """Look once, with a deadline, because the proxy's first report waits for it."""
         try:
             # Python 3.11's `wait_for` would swallow a stop that comes just as the look ends.
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 await self.inspect_app()
         except TimeoutError:
             self._report = _HANGS

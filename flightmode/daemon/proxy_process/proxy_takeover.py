@@ -30,7 +30,6 @@ from flightmode.proxy.process_takeover_protocol import (
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.topology import TopologyUpdate
 from flightmode.store.etcd import EtcdStore, ProxyStore
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("daemon.proxy_takeover")
 
@@ -62,7 +61,7 @@ async def wait_for_topology(config: Config, places: ProxyPaths, clock: Callable[
     watcher = ClusterWatcher(way, config.cluster.name, policy_of(config), clock, hear)
     watching = start_reported_task(watcher.run())
     try:
-        async with limit_time(_PRIMARY_WITHIN_S):
+        async with asyncio.timeout(_PRIMARY_WITHIN_S):
             return await found
     except TimeoutError:
         raise TakeOverFailed(

@@ -34,7 +34,6 @@ from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
-from flightmode.timeouts import limit_time
 from flightmode.witness_wal.commands import send_arguments, serve_arguments
 from flightmode.witness_wal.fetch import find_program
 
@@ -236,7 +235,7 @@ class DemoCluster:
         new = await self.start_agent(name)
         on_start(new.pid)
         try:
-            async with limit_time(_SETTLE_S):
+            async with asyncio.timeout(_SETTLE_S):
                 await stand_in.wait()
         except TimeoutError:
             raise RehearsalFailed(f"the new agent of {name} did not start") from None

@@ -8,7 +8,6 @@ from types import TracebackType
 from typing import Self
 
 from flightmode.errors import RehearsalFailed
-from flightmode.timeouts import limit_time
 
 
 class SdNotifyListener:
@@ -36,7 +35,7 @@ class SdNotifyListener:
         """Wait for this line.  Raises RehearsalFailed, listing what was received instead."""
         said: list[str] = []
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 while line not in said:
                     news = await asyncio.get_running_loop().sock_recv(self._socket, 4096)
                     said += news.decode(errors="replace").splitlines()

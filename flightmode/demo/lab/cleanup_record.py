@@ -108,7 +108,7 @@ def load_record(path: Path) -> LabRunRecord | None:
     """Read a record; None when its run had not yet written it, or just erased it."""
     try:
         whole = json.loads(path.read_text())
-    except (FileNotFoundError, json.JSONDecodeError):
+    except FileNotFoundError, json.JSONDecodeError:
         return None
     pid, ticks = whole["owner"]
     return LabRunRecord(

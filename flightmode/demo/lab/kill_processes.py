@@ -49,7 +49,7 @@ def shared_memory_files(pid: int) -> set[Path]:
     """
     try:
         mapped = _SEGMENT.findall(Path(f"/proc/{pid}/maps").read_text(errors="replace"))
-    except (PermissionError, FileNotFoundError, ProcessLookupError):
+    except PermissionError, FileNotFoundError, ProcessLookupError:
         return set()
     # A host of tests has its own /dev/shm, where the same name means another file.
     return {Path(name) for inode, name in mapped if _inode(name) == int(inode)}
@@ -94,7 +94,7 @@ def read_proc_stat(pid: int) -> list[str]:
     """The fields of /proc/PID/stat from the third (the state) on; none when it is gone."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return text.rpartition(")")[2].split()
 
@@ -128,6 +128,6 @@ def find_marked_pids(mark: str) -> set[int]:
                 continue
             pid = int(directory.name)
             found.update({pid}, (one.pid for one in psutil.Process(pid).children(recursive=True)))
-        except (PermissionError, FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
+        except PermissionError, FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess:
             continue
     return {pid for pid in found if is_alive(pid)}

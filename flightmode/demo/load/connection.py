@@ -20,7 +20,6 @@ from psycopg.errors import Diagnostic
 from psycopg.pq import TransactionStatus
 
 from flightmode.postgres.sql.login import connect_as_client
-from flightmode.timeouts import limit_time
 
 
 class DeadlineConnection:
@@ -36,7 +35,7 @@ class DeadlineConnection:
     @classmethod
     async def open(cls, node: str, conninfo: str, *, deadline_s: float) -> Self:
         """Connect within `deadline_s`; raises psycopg.OperationalError or TimeoutError."""
-        async with limit_time(deadline_s):
+        async with asyncio.timeout(deadline_s):
             connection = await connect_as_client(
                 make_conninfo(conninfo, application_name="flightmode-ledger"), cursor_factory=AsyncClientCursor
             )

@@ -19,7 +19,6 @@ import psycopg
 from flightmode.agent.clock import Clock, SystemClock
 from flightmode.demo.load.connection import DeadlineConnection, close_if_open
 from flightmode.demo.load.lost_commit_check import CommitAttempt, CommitOutcome, LedgerRow
-from flightmode.timeouts import limit_time
 
 DEADLINE_S = 45.0
 """Longer than any hold, because the proxy promises to end a hold in time."""
@@ -308,7 +307,7 @@ class ProxiedWorkload:
     async def _sleep_unless_stopped(self, length_s: float) -> None:
         """Sleep for `length_s`, or until the application stops."""
         try:
-            async with limit_time(length_s):
+            async with asyncio.timeout(length_s):
                 await self._stopping.wait()
         except TimeoutError:
             return

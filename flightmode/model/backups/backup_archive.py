@@ -36,7 +36,7 @@ class WalSegment:
         return f"{self.timeline:08X}{self.number // each:08X}{self.number % each:08X}"
 
     @classmethod
-    def parse(cls, name: str, size: int) -> "WalSegment":
+    def parse(cls, name: str, size: int) -> WalSegment:
         """The reverse of `name`."""
         each = (1 << 32) // size
         return cls(int(name[:8], 16), int(name[8:16], 16) * each + int(name[16:24], 16))

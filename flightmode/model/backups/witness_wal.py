@@ -112,7 +112,7 @@ class WitnessLog:
     """The end of its last complete record."""
     problem: str | None = None
     """Why it ends before the witness's log does."""
-    older: "tuple[WitnessLog, ...]" = ()
+    older: tuple[WitnessLog, ...] = ()
     """The logs of this history with WAL that it lacks, each cut at its fork."""
     unread_problem: str | None = None
     """Why a log could not be used."""

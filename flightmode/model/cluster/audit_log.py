@@ -29,7 +29,7 @@ class AuditLogRecord:
 
     deeds: tuple[AuditEntry, ...] = ()
 
-    def add_missing_entries(self, new: Iterable[AuditEntry]) -> "AuditLogRecord":
+    def add_missing_entries(self, new: Iterable[AuditEntry]) -> AuditLogRecord:
         """Return the log with those of `new` that it lacks.
 
         An action only pushes out the same person's oldest one of the same kind.  So no number of

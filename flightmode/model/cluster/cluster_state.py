@@ -119,7 +119,7 @@ class ClusterState:
             return False
         return bool(self.upgrade.stopped_at) and self.term == self.upgrade.term + 1
 
-    def build_leader_change(self, lsn: Lsn | None) -> "LeaderChange":
+    def build_leader_change(self, lsn: Lsn | None) -> LeaderChange:
         """Return the history's entry for this term."""
         return LeaderChange(self.term, self.leader, self.previous, self.reason, self.since_wall_s, lsn, self.cause)
 

@@ -28,7 +28,7 @@ def packet_loss_delay_s(round_trip_s: float) -> float:
     return round_trip_s + _RETRANSMIT_S
 
 
-def find_too_short_timings(policy: "Policy", round_trip_s: float) -> dict[str, float]:
+def find_too_short_timings(policy: Policy, round_trip_s: float) -> dict[str, float]:
     """Return the settings of [timing] that don't fit the round trip, each with its least value.
 
     A call to etcd takes two round trips: one to its leader, and one from there to a majority.

@@ -57,7 +57,7 @@ class ServiceProof:
         good_s = self.good_wall_s
         return good_s is not None and abs(wall_s - good_s) <= self.every_s + _LATE_S
 
-    def record_attempt(self, problem: str | InconclusiveProof | PartialProof, wall_s: float) -> "ServiceProof":
+    def record_attempt(self, problem: str | InconclusiveProof | PartialProof, wall_s: float) -> ServiceProof:
         """Return the state after one more try.  An empty `problem` is a success."""
         if isinstance(problem, InconclusiveProof):
             return ServiceProof(self.need, self.every_s, problem=problem.why)

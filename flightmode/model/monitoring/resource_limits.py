@@ -113,7 +113,7 @@ class LimitMeasurements:
     hazards: tuple[LimitHazard, ...] = ()
     gaps: tuple[UncheckedKeys, ...] = ()
 
-    def __add__(self, other: "LimitMeasurements") -> "LimitMeasurements":
+    def __add__(self, other: LimitMeasurements) -> LimitMeasurements:
         return LimitMeasurements(
             self.gauges + other.gauges,
             self.deadlines + other.deadlines,

@@ -115,7 +115,7 @@ class MajorUpgradeRecord:
             return self.began_wall_s + PREPARES_S
         return self.held_wall_s + self.within_s
 
-    def after_leader_change(self, reason: str, wall_s: float, *, forced: bool) -> "MajorUpgradeRecord":
+    def after_leader_change(self, reason: str, wall_s: float, *, forced: bool) -> MajorUpgradeRecord:
         """Return the record after a change of leader, which ends an upgrade before its swap."""
         if self.phase in SWAPPED or self.phase in ENDED:
             return self

@@ -26,7 +26,7 @@ class CustomerVerdict(StrEnum):
         return self in (CustomerVerdict.HURT, CustomerVerdict.STOPPED)
 
     @classmethod
-    def parse(cls, said: object) -> "CustomerVerdict":
+    def parse(cls, said: object) -> CustomerVerdict:
         """Read a node's `customers`.  An older node has none, and a newer one may have others."""
         return next((each for each in cls if each == said), cls.UNKNOWN)
 

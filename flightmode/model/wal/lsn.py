@@ -15,7 +15,7 @@ class Lsn(int):
     """A byte position in WAL; prints as Postgres does, `0/16B3748`."""
 
     @classmethod
-    def parse(cls, text: str) -> "Lsn":
+    def parse(cls, text: str) -> Lsn:
         """Parse an LSN of the form `X/X`. Raises PostgresError for any other text."""
         high, slash, low = text.partition("/")
         try:

@@ -44,7 +44,7 @@ class TimelineHistory:
         following = next((each for each in self.timelines if each > left), None)
         return None if following == left + 1 else following
 
-    def truncate_at(self, timeline: int) -> "TimelineHistory":
+    def truncate_at(self, timeline: int) -> TimelineHistory:
         """Return the history of one of `timelines`."""
         return TimelineHistory(timeline, self.ancestors[: self.timelines.index(timeline)])
 

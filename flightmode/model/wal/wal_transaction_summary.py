@@ -20,7 +20,7 @@ class TransactionId:
     lsn: Lsn
 
     @classmethod
-    def parse(cls, text: str) -> "TransactionId":
+    def parse(cls, text: str) -> TransactionId:
         """The reverse of `str`.  Raises RequestWrong."""
         found = _ID.fullmatch(text.strip())
         if found is None:
@@ -29,7 +29,7 @@ class TransactionId:
         return cls(int(found[1]), Lsn(int(found[2], 16)))
 
     @classmethod
-    def from_lsn(cls, history: TimelineHistory, lsn: Lsn) -> "TransactionId":
+    def from_lsn(cls, history: TimelineHistory, lsn: Lsn) -> TransactionId:
         """Return the ID of the record that begins at `lsn` of this history."""
         ends = ((each, history.timeline_end_lsn(each)) for each in history.timelines)
         return cls(next(each for each, end in ends if end is None or lsn < end), lsn)

@@ -384,7 +384,7 @@ class SiteCertificate:
     is_exposed: bool = False
     """Whether the key in `pem` is from before that, so that the witness may know it."""
 
-    def strip_private_keys(self) -> "SiteCertificate":
+    def strip_private_keys(self) -> SiteCertificate:
         """Return the record without any private key, for showing."""
         return replace(self, account_key="", pem="", attempts=replace(self.attempts, order=None))
 

@@ -28,7 +28,7 @@ class AnswerCounts:
     heaviest_errors: int = 0
     """The errors of the group that got most, added up over the entry's looks."""
 
-    def __add__(self, other: "AnswerCounts") -> "AnswerCounts":
+    def __add__(self, other: AnswerCounts) -> AnswerCounts:
         return AnswerCounts(
             self.good + other.good,
             self.errors + other.errors,
@@ -46,7 +46,7 @@ class AnswerCounts:
     def error_share(self) -> float:
         return self.errors / self.total if self.total else 0.0
 
-    def mark_slice(self, index: int) -> "AnswerCounts":
+    def mark_slice(self, index: int) -> AnswerCounts:
         """Return these counts as that slice of a longer period."""
         return replace(self, failed_slices=1 << index) if self.error_share >= 0.1 else self
 

@@ -38,7 +38,7 @@ class AwaitedCommands:
         """Return the note about these words."""
         try:
             return AwaitedCommand(**json.loads(self._locate(typed).read_text()))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             # A damaged note, or another user's, must not prevent every restore.
             return None
 

@@ -28,7 +28,6 @@ from flightmode.process import ProgramUser
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.symlink_safe_path import GuardedPath
-from flightmode.timeouts import limit_time
 from flightmode.witness_wal.fetch import fetch_wal, list_logs, select_log
 from flightmode.witness_wal.last_record import read_wal_end
 
@@ -75,7 +74,7 @@ class WitnessLogFetcher:
         for source, why in self._failures:
             # A silent witness stops no restore.
             with suppress(WitnessWalUnavailable, TimeoutError):
-                async with limit_time(_LIST_S):
+                async with asyncio.timeout(_LIST_S):
                     found += [(each, why) for each in await list_logs(source)]
         return found
 
@@ -156,9 +155,9 @@ class WitnessLogFetcher:
         with limit_thread_to_user(0, 0):
             history = _read_history(home / "wal", newest)
         try:
-            async with limit_time(self.patience_s):
+            async with asyncio.timeout(self.patience_s):
                 chosen = list_logs_with_more(await list_logs(source), newest, history, begin)
-        except (WitnessWalUnavailable, TimeoutError):
+        except WitnessWalUnavailable, TimeoutError:
             return {}, [(history.ancestors[-1].end if history.ancestors else NOWHERE, "it has not listed its logs")]
         found = dict[Path, FetchedWal]()
         unread = [(end, f"only {_MOST_OLDER_LOGS} are read") for _, end in chosen[_MOST_OLDER_LOGS:]]

@@ -38,7 +38,7 @@ class WaitClock:
 _REAL = WaitClock(time.monotonic, asyncio.sleep)
 
 
-def require_backups_configured(cluster_dir: "ClusterDir") -> None:
+def require_backups_configured(cluster_dir: ClusterDir) -> None:
     """Raise NoBackups if flightmode.toml configures no backups."""
     if cluster_dir.config.backup.kind is None:
         text = f"{cluster_dir.path} does not say where to store backups: set kind in [backup]"

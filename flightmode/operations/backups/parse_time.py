@@ -29,7 +29,7 @@ def parse_deadline(text: str) -> float:
     return parse_future_time(text, time.time(), local_zone())
 
 
-async def resolve_before_failover(cluster_dir: "ClusterDir", text: str) -> float | None:
+async def resolve_before_failover(cluster_dir: ClusterDir, text: str) -> float | None:
     """If the text means "before the last failover", return that failover's time.  Otherwise None.
 
     Raises MomentUnclear if there was no such change, or NodeUnreachable.
@@ -78,7 +78,7 @@ def local_zone() -> tzinfo:
     if named:
         try:
             return ZoneInfo(named)
-        except (ZoneInfoNotFoundError, ValueError):
+        except ZoneInfoNotFoundError, ValueError:
             raise RequestWrong(f"TZ is not a known time zone: {named!r}", hint="timedatectl") from None
     local = Path("/etc/localtime")
     if not local.exists():

@@ -1,5 +1,6 @@
 """Restores the data of an earlier moment, beside the running cluster."""
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
@@ -33,7 +34,6 @@ from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal, WalWritePosition
-from flightmode.timeouts import limit_time
 
 _STORED_S: Final = 120.0
 _POLL_S: Final = 0.5
@@ -201,7 +201,7 @@ class NodeRestore:
 
     async def _await_segments(self, segments: set[str], within_s: float) -> None:
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 await self._wait_until_archived(segments, None)
         except TimeoutError:
             raise ArchiveUnreachable(f"the upload took more than {within_s:g} s") from None

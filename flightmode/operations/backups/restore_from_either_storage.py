@@ -143,7 +143,7 @@ class PairedRestore(NodeRestore):
             except ArchiveError:
                 raise failure from None
 
-    def _narrow_to(self, role: StorageRole) -> "PairedRestore":
+    def _narrow_to(self, role: StorageRole) -> PairedRestore:
         """Return a restore that reads only this storage."""
         alone = replace(self, second=None, choose=None)
         if role is StorageRole.FIRST:

@@ -18,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from flightmode.backups.restore import CompletedRestore
 from flightmode.decide.next_timeline import append_skip
@@ -39,8 +39,6 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
-
-T = TypeVar("T")
 
 PAUSE_S: Final = 90.0
 """Longer than the whole exchange takes.
@@ -260,7 +258,7 @@ def build_restored_state(
     )
 
 
-async def run_uninterrupted(work: Coroutine[Any, Any, T], report: Report) -> T:
+async def run_uninterrupted[T](work: Coroutine[Any, Any, T], report: Report) -> T:
     """Finish `work` even after Ctrl-C.  It takes seconds, and must not stop halfway."""
     task, me = asyncio.create_task(work), asyncio.current_task()
     assert me is not None

@@ -31,6 +31,6 @@ def _fetch_serial(place: tuple[str, int], authority: Path) -> int | None:
     """Only the cluster's certificate counts, because the provider may have given the address to a stranger."""
     try:
         shown = ssl.get_server_certificate(place, ca_certs=str(authority), timeout=_ANSWER_S)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return None
     return x509.load_pem_x509_certificate(shown.encode()).serial_number

@@ -4,6 +4,7 @@ A fresh machine has only `C.UTF-8`.  As a standby it would copy a database with 
 then refuse that database's clients after a switchover.
 """
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -18,7 +19,6 @@ from flightmode.provision.commands.locale_generation import build_locale_command
 from flightmode.provision.desired.desired_state import FENCE
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.remote.port import RemoteHost
-from flightmode.timeouts import limit_time
 
 USED: Final = """
 SELECT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn
@@ -87,7 +87,7 @@ async def _find_missing_locales(
     unknown, why = "It is unknown whether {} has the databases' locales: {}", "no database answers"
     for other in (each for each in others if each in databases):
         try:
-            async with limit_time(_ANSWER_S):
+            async with asyncio.timeout(_ANSWER_S):
                 used = await SuperuserPsql(config, other, remotes[other]).run_script("list the locales", USED)
             break
         except TimeoutError:

@@ -19,7 +19,7 @@ def list_upgrade_findings(home: Path, status: Status) -> list[Finding]:
     """Return the finding if the cluster's directory `home` shows it, and `status` does not."""
     try:
         keys = read_order_keys(home / "secrets")
-    except (FileMissing, FileUnsafe, OSError):
+    except FileMissing, FileUnsafe, OSError:
         # `status` also works with only a certificate.  It then names the processes of older releases.
         return []
     is_open = bool(keys.keys) and keys.accepts_unsigned and not is_reported_unsigned(status)

@@ -5,7 +5,7 @@ import json
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from flightmode.errors import FlightmodeError, NodeUnreachable, RecordUnreadable, WrongAnswer, error_from_code
 from flightmode.model.hosts.api_and_ssh_address import STALE_S, NodeContact
@@ -13,12 +13,9 @@ from flightmode.model.monitoring.finding import Finding
 from flightmode.model.monitoring.status import OPTIONAL_KEYS, Status
 from flightmode.operations.clients.https import HttpsConnection, RequestNotSent
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _CONNECT_S = 2.0
 _ANSWER_S = 5.0
-
-S = TypeVar("S", bound=Status)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +152,7 @@ class ClusterClient:
     ) -> NodeResponse:
         url = self._nodes[node].url + path
         try:
-            async with self._turns[node], limit_time(within_s):
+            async with self._turns[node], asyncio.timeout(within_s):
                 status, answer = await send(self._lines[node])
             return NodeResponse(node, status, json.loads(answer))
         except TimeoutError as failure:
@@ -232,7 +229,7 @@ def freshness_rank(answer: StatusAnswer) -> float:
     return away + leads - (0 if state is None else state.term) * 20 + min(status.age_s, 9)
 
 
-def decode_status(kind: type[S], body: Mapping[str, Any]) -> S:
+def decode_status[S: Status](kind: type[S], body: Mapping[str, Any]) -> S:
     """Decode a status.  Raises RecordUnreadable, also if it lacks a key that every release sends.
 
     With a default for `writes` or `heard`, a living primary would look dead.

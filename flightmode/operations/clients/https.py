@@ -12,7 +12,6 @@ from dataclasses import dataclass
 import h11  # noqa: TID251
 
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
-from flightmode.timeouts import limit_time
 
 _PIECE_BYTES = 65536
 _HEADER_BYTES = 1 << 17
@@ -129,7 +128,7 @@ class HttpsConnection:
             return self._stream
         self.close()
         try:
-            async with limit_time(connect_s):
+            async with asyncio.timeout(connect_s):
                 self._stream = HttpStream(*await asyncio.open_connection(self.host, self.port, ssl=self.tls))
         except TimeoutError:
             raise RequestNotSent(f"no connection within {connect_s:g} s") from None

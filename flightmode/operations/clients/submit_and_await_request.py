@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Container, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from flightmode.changes_made import note_change
 from flightmode.errors import (
@@ -29,8 +29,6 @@ from flightmode.pki.tls_contexts import client_context, fast_client_context
 from flightmode.polling import Poll
 
 _POLL_S = 0.1
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +123,7 @@ async def await_all_requests(asked: Iterable[Awaitable[object]]) -> None:
     raise failures[0]
 
 
-async def _poll_until_result(until_s: float, look: Callable[[], Awaitable[T | None]]) -> T | None:
+async def _poll_until_result[T](until_s: float, look: Callable[[], Awaitable[T | None]]) -> T | None:
     """Poll `look` until it returns a result.  Returns None at `until_s`."""
     async for _ in Poll(until_s - time.monotonic(), _POLL_S, late_try=False):
         if (found := await look()) is not None:
@@ -133,9 +131,7 @@ async def _poll_until_result(until_s: float, look: Callable[[], Awaitable[T | No
     return None
 
 
-async def _fetch_outcome(
-    cluster: ClusterClient, request_id: str, followed: "DecisionReporter"
-) -> dict[str, Any] | None:
+async def _fetch_outcome(cluster: ClusterClient, request_id: str, followed: DecisionReporter) -> dict[str, Any] | None:
     """Return the request's outcome.  None if it is still open, or no node can say now."""
     try:
         followed.report_new_decision((await fetch_freshest_status(cluster)).status)
@@ -151,7 +147,7 @@ async def _fetch_outcome(
 
 
 async def _wait_until_visible(
-    cluster: ClusterClient, request: OperatorRequest, until_s: float, followed: "DecisionReporter"
+    cluster: ClusterClient, request: OperatorRequest, until_s: float, followed: DecisionReporter
 ) -> None:
     """Wait until the cluster shows what was asked for.  Raises RequestUnfinished."""
 

@@ -56,7 +56,7 @@ def load_record(home: Path) -> RenewalRecord | None:
         return None
     try:
         return RenewalRecord(**json.loads(read_private_text(path)))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         text = f"{path} is damaged. Delete it, and the next renewal begins from the start"
         raise FileMissing(text, hint=f"rm {shell_quote(path)}") from None
 

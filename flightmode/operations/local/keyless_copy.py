@@ -49,7 +49,7 @@ def _is_keyless_copy(toml: Path) -> bool:
     try:
         text = read_config_text(toml)
         directory = str(tomllib.loads(text).get("tls", {}).get("directory", TLS_DIRECTORY))
-    except (FlightmodeError, ValueError, AttributeError, RecursionError):
+    except FlightmodeError, ValueError, AttributeError, RecursionError:
         return False  # The command reports what is wrong with the file.
     if directory != str(TLS_DIRECTORY) or os.path.exists(directory):
         return False  # The certificates are kept elsewhere.

@@ -37,5 +37,5 @@ def read_installed_logins(home: Path) -> dict[str, dict[str, Any]]:
     """Return the logins that `provision` has put on this host, by machine.  Empty if none can be read."""
     try:
         return dict(json.loads((home / LOGINS_FILE).read_bytes()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}

@@ -56,7 +56,7 @@ def resolve_move_target(text: str, now: Config) -> str:
     """Return the target file of a move with the addresses and logins of its aliases.  Raises like `resolve_machine`."""
     try:
         data = tomllib.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text  # `parse_config` explains it.
     clean_settings(data)
     typed = {name: parse_destination(str(table.get("host"))) or {} for name, table in list_machine_tables(data)}

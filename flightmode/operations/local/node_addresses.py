@@ -67,7 +67,7 @@ class QuickConfig:
             directory = Path(data.get("tls", {}).get("directory", TLS_DIRECTORY))
             self._tls = None if "{" in str(directory) else path.absolute().parent / directory
             self._login = _make_ssh_arguments(data, Path(os.path.abspath(path)).parent)
-        except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        except ValueError, LookupError, TypeError, AttributeError, RecursionError:
             whole = self._load_full_config()
             self.contacts, self._tls, self._login = whole.contacts, None, whole.ssh_arguments
             self.makes_backups = whole.config.backup.kind is not None
@@ -76,7 +76,7 @@ class QuickConfig:
             self.calls_people = bool(whole.config.people)
             self.jobs, self.tables = tuple(whole.config.jobs), whole.config.model_fields_set
 
-    def _load_full_config(self) -> "ClusterDir":
+    def _load_full_config(self) -> ClusterDir:
         """Parse and validate the whole file.  Raises ConfigInvalid."""
         from flightmode.operations.local.cluster_dir import load_cluster_dir
 

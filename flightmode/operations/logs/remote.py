@@ -49,7 +49,7 @@ class MachineLog:
         self._cursor: str | None = None
         self.failure: FlightmodeError | None = None
 
-    async def read_past(self, period: LogPeriod) -> AsyncGenerator[LogLine, None]:
+    async def read_past(self, period: LogPeriod) -> AsyncGenerator[LogLine]:
         """Yield the period's lines.  If that ends early, `failure` says why."""
         command = sources.past_lines_command(self._cluster_dir.config, self._source, self.name, period)
         try:
@@ -92,7 +92,7 @@ class MachineLog:
         self.failure = failure
         await self.close()
 
-    async def _read_log_lines(self, command: str, silent_s: float | None) -> AsyncGenerator[LogLine, None]:
+    async def _read_log_lines(self, command: str, silent_s: float | None) -> AsyncGenerator[LogLine]:
         anchor = ""
         async for text in self._read_output(command, silent_s):
             entry = _parse_journal_entry(text.removeprefix(sources.ANCHOR))
@@ -105,7 +105,7 @@ class MachineLog:
                 yield _entry_to_log_line(entry, self.name, self._source)
         self._cursor = self._cursor or anchor
 
-    async def _read_output(self, command: str, silent_s: float | None) -> AsyncGenerator[bytes, None]:
+    async def _read_output(self, command: str, silent_s: float | None) -> AsyncGenerator[bytes]:
         """Yield the complete lines of a command.  Raises an error unless it ends well."""
         if self._host is None:
             address, login = self._cluster_dir.host_of(self.name), ssh_login_of(self._cluster_dir, self.name)
@@ -175,7 +175,7 @@ async def show_logs(logs: Sequence[MachineLog], period: LogPeriod, show: Show, *
         raise LogsIncomplete(f"the lines of {' and '.join(failed)} are missing", hint=hint)
 
 
-async def _merge_by_time(streams: Sequence[AsyncGenerator[LogLine, None]], show: Show) -> None:
+async def _merge_by_time(streams: Sequence[AsyncGenerator[LogLine]], show: Show) -> None:
     """Keep each machine's own order, also if its clock was set back."""
     firsts: list[Awaitable[LogLine | None]] = [anext(each, None) for each in streams]
     heads = dict(zip(streams, await asyncio.gather(*firsts), strict=True))

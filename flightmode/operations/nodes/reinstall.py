@@ -205,7 +205,7 @@ async def list_reachable_apps(access: ClusterAccess, cluster_dir: ClusterDir, *,
     return there
 
 
-async def probe_nodes(access: ClusterAccess, cluster_dir: ClusterDir, but: str | None = None) -> "_Answering":
+async def probe_nodes(access: ClusterAccess, cluster_dir: ClusterDir, but: str | None = None) -> _Answering:
     """Return which nodes' machines answer, except `but`, and the errors of the others.
 
     Raises HostUnreachable, HostRefused or HostKeyChanged if none answers.

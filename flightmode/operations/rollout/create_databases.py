@@ -94,7 +94,7 @@ class DatabaseCreator:
                 async with _connect_database_nodes(cluster_dir, self.lost) as servers:
                     made = await create_on_primary(cluster_dir, servers, primary, report, during_flight=during_flight)
                 self.steps, self.is_due = made, False
-            except (DatabaseNotMade, HostUnreachable):
+            except DatabaseNotMade, HostUnreachable:
                 before, primary = primary, await self._wait_for_primary()
                 if primary == before:
                     raise

@@ -9,7 +9,6 @@ from typing import Final
 from flightmode.model.app.cache import GROUP, NODE, STEERER, CacheObservation
 from flightmode.parts.cache.local_node import NO_ANSWER, POLL_S, LocalCacheNode, wait_until_healthy
 from flightmode.parts.cache.rules import planned_stop
-from flightmode.timeouts import limit_time
 
 _REJOINS_S: Final = 30.0
 _COPIES_S: Final = 240.0
@@ -48,7 +47,7 @@ async def _wait_for_replicas(local: LocalCacheNode, replicas: Sequence[str], wit
     """Wait until all of them have this primary's writes up to now.  Raises OSError."""
     client, lagging = local.build_client(), replicas
     try:
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             end = await client.read_offset(local.me, follows="")
             if end is None:
                 raise ConnectionError("this server no longer answers as the cache's primary")

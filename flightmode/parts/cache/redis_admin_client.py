@@ -20,7 +20,6 @@ from flightmode.model.app.cache import (
     SentinelState,
 )
 from flightmode.parts.cache.blocking_connection import encode_command
-from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 2.0
 
@@ -49,7 +48,7 @@ class CacheAdminClient:
 
     async def send_commands(self, host: str, port: int, *commands: str) -> list[Any]:
         """Send commands on a new connection.  Raises OSError, also if one is refused."""
-        async with limit_time(WITHIN_S):
+        async with asyncio.timeout(WITHIN_S):
             reader, writer = await asyncio.open_connection(host, port, ssl=self.tls, server_hostname=PEER_NAME)
             try:
                 lines = (f"AUTH {self.account} {self.password}", *commands)

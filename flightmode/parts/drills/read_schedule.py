@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from flightmode.parts.drills.rules.schedule import DrillSchedule
 
 
-def read_drill_schedule(config: Config) -> "DrillSchedule | None":
+def read_drill_schedule(config: Config) -> DrillSchedule | None:
     """Return [drills], or None if it has no schedule."""
     drills = config.drills
     if drills.schedule is None:

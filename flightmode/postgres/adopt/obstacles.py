@@ -105,7 +105,7 @@ def _read_server_pid(data_dir: Path) -> int | None:
         pid = int((data_dir / "postmaster.pid").read_text().split()[0])
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         raise DataUnreadable(f"{data_dir}/postmaster.pid can't be read") from None
     return pid if Path(f"/proc/{pid}").exists() else None
 

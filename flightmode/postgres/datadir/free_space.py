@@ -49,7 +49,7 @@ class FreeSpaceCache:
         if now_s - self._seen.read_s >= _EVERY_S:
             try:
                 self._seen = await self._disk.read("its room", partial(measure_free_space, self._config, now_s))
-            except (DataUnreadable, OSError):
+            except DataUnreadable, OSError:
                 self._seen = replace(self._seen, read_s=now_s)
         return self._seen
 

@@ -102,5 +102,5 @@ def read_major_version(data_dir: Path) -> int:
     """The major version that a data directory belongs to.  Raises DataUnreadable."""
     try:
         return int((data_dir / "PG_VERSION").read_text().strip().partition(".")[0])
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         raise DataUnreadable(f"{data_dir}/PG_VERSION cannot be read", case=ErrorCase.DAMAGED) from None

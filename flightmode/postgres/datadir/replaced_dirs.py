@@ -47,7 +47,7 @@ def _read_clone_source(kept: Path) -> CloneSource | None:
         fingerprint, system, timeline, end, wall_s = json.loads((kept / _PROOF).read_text())
         is_untouched = fingerprint == _compute_fingerprint(kept) and not kept.is_symlink()
         return CloneSource(system, int(timeline), Lsn(end), float(wall_s)) if is_untouched else None
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
 
 
@@ -66,7 +66,7 @@ def describe_replaced_dirs(data_dir: Path) -> tuple[ReplacedDir, ...]:
     try:
         rows = json.loads(_locate_summary(data_dir).read_text())
         known = {name: (int(size), None if at_s is None else float(at_s)) for name, size, at_s in rows}
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         known = {}
     paths = [each for each in list_replaced_dirs(data_dir) if each.name.isprintable()][:_MOST]
     return tuple(ReplacedDir(str(each), *known.get(each.name, (None, None))) for each in paths)

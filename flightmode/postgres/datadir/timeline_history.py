@@ -50,7 +50,7 @@ def read_history(data_dir: Path, timeline: int) -> TimelineHistory | None:
     try:
         text = _history_path(data_dir, timeline).read_text(errors="replace")
         history = parse_history_file(timeline, text)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
     return history if history.ancestors and "\0" not in text else None
 

@@ -177,7 +177,7 @@ class PrimarySessions:
             self._link = await open_local(self._config, within_s=_ASK_S)
         try:
             rows = await fetch_rows(self._link, query, values, within_s=_ASK_S)
-        except (PostgresError, asyncio.CancelledError):
+        except PostgresError, asyncio.CancelledError:
             await self.close()
             raise
         if not is_on_postgres_database(self._link):

@@ -121,7 +121,7 @@ class _ExpressionNode:
     """A node of a stored expression: its kind and fields as words, and the nodes below it."""
 
     words: list[str] = field(default_factory=list)
-    below: list["_ExpressionNode"] = field(default_factory=list)
+    below: list[_ExpressionNode] = field(default_factory=list)
 
     def read_field(self, *names: str) -> str:
         pairs = zip(self.words, self.words[1:], strict=False)

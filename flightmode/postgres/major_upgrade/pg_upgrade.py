@@ -230,7 +230,7 @@ def _is_leftover_process(process: psutil.Process, config: PostgresConfig, space:
     try:
         is_ours = process.uids().real == config.uid and process.name() in _PROGRAMS
         return is_ours and os.path.samefile(f"/proc/{process.pid}/cwd", space.home)
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 

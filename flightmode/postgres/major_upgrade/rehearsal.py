@@ -34,7 +34,7 @@ async def upgrade_copy(
     directories = LocalMajorUpgrade(old, programs)
     await directories.prepare(major)
     expressions = await compatibility_probes.plan_schema_checks(old)
-    planned = map(judge_schema_check, expressions, await compatibility_probes.run_probes(old, expressions))
+    planned = map(judge_schema_check, expressions, await compatibility_probes.run_probes(old, expressions), strict=True)
     _raise_if_obstacles([each for each in planned if each is not None], major)
     for warning in await release_note_incompatibilities.list_warnings(old, major):
         warn(warning)

@@ -34,7 +34,7 @@ class MajorUpgradeNotes:
     checkpoint: str = ""
     """The old primary's last checkpoint before pg_upgrade."""
 
-    def with_stage(self, stage: UpgradeStage) -> "MajorUpgradeNotes":
+    def with_stage(self, stage: UpgradeStage) -> MajorUpgradeNotes:
         return replace(self, progress=replace(self.progress, stage=stage))
 
 

@@ -77,5 +77,5 @@ class CodeExposure:
     tables: frozenset[str] = frozenset()
     """The tables that it could read, although none of `roles` owns them."""
 
-    def __or__(self, other: "CodeExposure") -> "CodeExposure":
+    def __or__(self, other: CodeExposure) -> CodeExposure:
         return CodeExposure(self.code_owners | other.code_owners, self.roles | other.roles, self.tables | other.tables)

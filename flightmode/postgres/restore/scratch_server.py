@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psycopg
 
@@ -51,8 +51,6 @@ from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.progress import require_progress
 from flightmode.process.symlink_safe_path import GuardedPath
-
-T = TypeVar("T")
 
 _LOOK_S: Final = 1.0
 _STARTS_S: Final = 300
@@ -159,7 +157,7 @@ class ScratchServer:
         text = f"{text}. The copy from an earlier restore is still in {self._kept_room}: delete it to make space"
         return NoRoomForCopy(text, hint="flightmode restore --remove")
 
-    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_disk_guard[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work`, and cancel it with NoRoomForCopy if the disk gets too full.
 
         The cluster uses the same disk, and the database may have grown since its backup.

@@ -21,7 +21,6 @@ from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.login import PINNED, connect
 from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_refusal, probe_login_sqlstate
 from flightmode.postgres.system.uncancellable_thread_work import wait_despite_cancel
-from flightmode.timeouts import limit_time
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
@@ -107,7 +106,7 @@ async def _connect_as_superuser(config: PostgresConfig, within_s: float, databas
         options=session_options(config),
     )
     try:
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             return await connecting
     except TimeoutError:
         raise ServerSilent(f"PostgreSQL did not answer within {within_s:g} s") from None
@@ -203,7 +202,7 @@ def _duplicate_socket(connection: Connection) -> socket.socket:
     return socket.socket(fileno=os.dup(connection.fileno()))
 
 
-async def _await_abandoned_query(asking: "asyncio.Future[list[tuple[Any, ...]]]") -> None:
+async def _await_abandoned_query(asking: asyncio.Future[list[tuple[Any, ...]]]) -> None:
     """Wait for an abandoned query to end, and discard its error.
 
     Its socket is shut, so this is quick.

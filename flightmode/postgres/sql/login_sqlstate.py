@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Final
 
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
-from flightmode.timeouts import limit_time
 
 NO_DATABASE: Final = ("3D000", "55000")
 """The database doesn't exist, or doesn't accept connections."""
@@ -38,7 +37,7 @@ async def probe_login_sqlstate(config: PostgresConfig, database: str) -> str:
     """
     path = str(config.socket_dir / f".s.PGSQL.{config.port}")
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
-        async with limit_time(_ASKS_S):
+        async with asyncio.timeout(_ASKS_S):
             reader, writer = await asyncio.open_unix_connection(path)
             try:
                 writer.write(_build_startup_message(database))

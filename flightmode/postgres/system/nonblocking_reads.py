@@ -2,11 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from flightmode.errors import DiskSilent
-
-T = TypeVar("T")
 
 WITHIN_S: Final = 0.4
 
@@ -20,7 +18,7 @@ class NonblockingReader:
     def __init__(self) -> None:
         self._asked: dict[str, asyncio.Future[Any]] = {}
 
-    async def read(self, what: str, call: Callable[[], T]) -> T:
+    async def read[T](self, what: str, call: Callable[[], T]) -> T:
         """Run `call` and return its result.
 
         Raises DiskSilent after a timeout, or what `call` raises.
@@ -37,7 +35,7 @@ class NonblockingReader:
         return asking.result()
 
 
-def _discard_late_result(asking: "asyncio.Future[T]") -> None:
+def _discard_late_result[T](asking: asyncio.Future[T]) -> None:
     """Discard a late result, because it is stale."""
     if not asking.cancelled():
         asking.exception()

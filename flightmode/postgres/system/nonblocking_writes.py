@@ -45,7 +45,7 @@ class NonblockingWriter:
             await asyncio.wait({self._last})
 
 
-def _discard_late_error(late: "asyncio.Task[None]") -> None:
+def _discard_late_error(late: asyncio.Task[None]) -> None:
     """Discard a late write's error.  The next observation shows its outcome."""
     if not late.cancelled():
         late.exception()

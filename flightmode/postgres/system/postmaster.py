@@ -25,7 +25,7 @@ def find_postmaster(config: PostgresConfig) -> psutil.Process | None:
         # Pids are reused.  The start time in the file is no proof either: the system derives a
         # process's start time from the wall clock, which may have been set since.
         return process if _has_cwd_in_data_dir(process, config.data_dir) else None
-    except (OSError, ValueError, psutil.Error):
+    except OSError, ValueError, psutil.Error:
         return None
 
 

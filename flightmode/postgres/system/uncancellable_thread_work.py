@@ -6,20 +6,17 @@ the next job is running.
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 
-async def run_in_thread(call: Callable[P, T], /, *values: P.args, **named: P.kwargs) -> T:
+async def run_in_thread[**P, T](call: Callable[P, T], /, *values: P.args, **named: P.kwargs) -> T:
     """Like `asyncio.to_thread`, but a cancelled call returns only after the thread has ended."""
     working = asyncio.ensure_future(asyncio.to_thread(call, *values, **named))
     await wait_despite_cancel(working)
     return working.result()
 
 
-async def wait_despite_cancel(work: "asyncio.Future[Any]") -> None:
+async def wait_despite_cancel(work: asyncio.Future[Any]) -> None:
     """Wait until `work` is done.  A cancellation meanwhile is raised afterwards."""
     cancelled: asyncio.CancelledError | None = None
     while not work.done():

@@ -6,6 +6,7 @@ from that position on, which a fresh clone lacks.  If that is too much WAL, the 
 until its consumer has advanced.
 """
 
+import asyncio
 import os
 import struct
 from dataclasses import dataclass
@@ -23,7 +24,6 @@ from flightmode.postgres.sql.login import connect
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.sync_standby_logical_slots import MirroredSlotsFile, segment_number
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("postgres.bringing")
 
@@ -70,7 +70,7 @@ async def copy_missing_slots(config: PostgresConfig, member: str) -> None:
     """
     where = peer_conninfo(config, member, REWIND, dbname=SUPERUSER)
     try:
-        async with limit_time(_WITHIN_S), await connect(where) as source:
+        async with asyncio.timeout(_WITHIN_S), await connect(where) as source:
             ((most, size, segments),) = await fetch_rows(source, _LIMITS, within_s=_WITHIN_S)
             copies = [each for each in await _read_slot_files(source) if not each.name.startswith(PENDING)]
             wal = config.data_dir / "pg_wal"

@@ -33,7 +33,6 @@ from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.ask_leader_about_wal import LeaderQueries
 from flightmode.postgres.wal.sync_standby_logical_slots import segment_number
 from flightmode.process import durable_write
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("postgres.refilling")
 
@@ -150,7 +149,7 @@ class BackupWalRefiller:
     ) -> None:
         began_s = time.monotonic()
         try:
-            async with limit_time(within_s):
+            async with asyncio.timeout(within_s):
                 await self._fetch_segments(backups, leader, lack)
         except TimeoutError:
             raise ArchiveError(f"WAL did not arrive within {within_s:.0f} s: a copy is quicker") from None

@@ -293,7 +293,7 @@ class MirroredSlotsFile:
     def read(self) -> dict[str, int | None]:
         try:
             found = json.loads(self._path.read_text())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return {}
         return dict(found)
 

@@ -28,7 +28,7 @@ class ClockOffset:
     def is_significant(self) -> bool:
         return abs(self.minimum_offset_s) > CLOCK_OFF_S
 
-    def relative_to(self, other: "ClockOffset") -> "ClockOffset":
+    def relative_to(self, other: ClockOffset) -> ClockOffset:
         """How far it is ahead of that clock."""
         return ClockOffset(self.least_s - other.most_s, self.most_s - other.least_s)
 

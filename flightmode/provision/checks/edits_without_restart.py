@@ -72,7 +72,7 @@ def _describe_service_settings(toml: bytes, ignored: frozenset[str]) -> str | No
         app |= {key: list(app.get(key, ())) for key in ("workers", "static")}
         app["staging"] = _drop_keys(app.get("staging", {}), UNREAD_STAGING_KEYS)
         tables["alerts"] = _drop_keys(tables.get("alerts", {}), ignored & STAMPED_ALERT_KEYS)
-    except (ValueError, AttributeError, TypeError):
+    except ValueError, AttributeError, TypeError:
         return None
     return repr(_sort_fixed_keys(tables | {"app": app}, Config))
 

@@ -175,7 +175,7 @@ class DesiredHost:
     """The user's files that it reads.  `referenced_files_plan.py` adds them to `files`."""
     wal_dir: str = ""
     """The directory of a witness's copy of the WAL."""
-    issued: "IssuedCertificates | None" = None
+    issued: IssuedCertificates | None = None
     """The certificates that the directory has issued for this node.  None: any may be on the host."""
     conflicts: tuple[str, ...] = ()
     """Contradictions among the operator's files for this host.  They prevent a plan, but not an uninstall."""
@@ -221,7 +221,7 @@ class HostBundle:
     """The names that a node must not have in secrets/, whatever its kind."""
     conflicts: tuple[str, ...] = ()
     """See `DesiredHost.conflicts`."""
-    issued: "IssuedCertificates | None" = None
+    issued: IssuedCertificates | None = None
 
 
 def build_base_host(config: Config, name: str, bundle: HostBundle) -> DesiredHost:

@@ -106,7 +106,7 @@ async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
         python = said.get("python") or SYSTEMS[said["version"]].python
         kind = HostPlatform(said["version"], said["machine"], python)
         amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         kind = None
     if kind is None or not kind.is_supported:
         text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64"
@@ -143,7 +143,7 @@ async def compile_on_host(
     encoded = await _run_or_fail(builder, remote, f"{fetch} && base64 {home}/result")
     try:
         binaries = Binaries.from_tar(base64.b64decode(encoded))
-    except (KeyError, ValueError, tarfile.TarError):
+    except KeyError, ValueError, tarfile.TarError:
         raise StepFailed(f"{builder.name}'s build did not leave three plain files") from None
     if not binaries.can_run_on(builder.kind):
         raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")

@@ -23,7 +23,6 @@ from flightmode.provision.release.binaries_and_platforms import Binaries, HostPl
 from flightmode.provision.release.read_installed_source import ReleaseSource
 from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, MAX_BYTES, extract_binaries, unpack_wheel
 from flightmode.provision.release.wheels import READY
-from flightmode.timeouts import limit_time
 from flightmode.version import STAMP
 
 _SILENT_S = 20.0
@@ -129,7 +128,7 @@ async def _download(url: str) -> bytes:
     tls, silence = _load_authorities(), aiohttp.ClientTimeout(sock_connect=_SILENT_S, sock_read=_SILENT_S)
     session = aiohttp.ClientSession(timeout=silence, trust_env=True, max_field_size=1 << 16)
     try:
-        async with session, limit_time(_DOWNLOAD_WITHIN_S):
+        async with session, asyncio.timeout(_DOWNLOAD_WITHIN_S):
             for _ in range(_MAX_REDIRECTS):
                 if urlsplit(url).scheme != "https":
                     raise OSError("binaries are downloaded only over HTTPS")

@@ -12,7 +12,6 @@ quorum is never larger than it has to be; etcd's "Learner" design.
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
@@ -30,8 +29,6 @@ ETCD_DATA = f"{STATE}-etcd"
 _MEMBER = "for etcd's member "
 _KNOWN_WITHIN_S = 20.0
 _AGAIN_S = 0.5
-
-T = TypeVar("T")
 
 
 async def add_member(
@@ -191,7 +188,7 @@ async def _move_etcd_leader(members: EtcdMembers, gone: EtcdMember, stay: list[E
         await members.move_leader(stay[0].id)
 
 
-async def _retry_until_answered(act: Callable[[], Awaitable[T]]) -> T:
+async def _retry_until_answered[T](act: Callable[[], Awaitable[T]]) -> T:
     """Retry `act` while etcd doesn't answer.  The member list shows each attempt what was done.
 
     etcd may be electing a leader, or may refuse a change ("unhealthy cluster") because a member has

@@ -18,7 +18,6 @@ from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domain_expiry import DomainExpiry, DomainExpiryCache
 from flightmode.steward.website_probe import FAILURES, MonitoredPage, describe_request_error, probe_page
 from flightmode.store.alert_requests import DEPENDENCIES_DUTY
-from flightmode.timeouts import limit_time
 from flightmode.trusted_authorities import load_trusted_authorities
 
 NAME: Final = DEPENDENCIES_DUTY
@@ -110,7 +109,7 @@ async def _fetch_certificate_expiry(url: str) -> tuple[float, float] | None:
     if parts.scheme != "https":
         return None
     tls, port = load_trusted_authorities(), parts.port or _HTTPS_PORT
-    async with limit_time(_WITHIN_S):
+    async with asyncio.timeout(_WITHIN_S):
         _, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
     # Don't wait for the peer's TLS shutdown.
     writer.transport.abort()

@@ -134,7 +134,7 @@ def _data_of(pid: int) -> Path | None:
         if (Path("/proc") / str(pid) / "comm").read_text().strip() != "postgres":
             return None
         return Path(os.readlink(f"/proc/{pid}/cwd"))
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         # readlink fails with EACCES if the process goes away during the call.
         return None
 

@@ -38,7 +38,7 @@ class Stage:
         return psycopg.connect(**(address | options))
 
     @contextmanager
-    def console(self, **options: Any) -> Iterator["Console"]:
+    def console(self, **options: Any) -> Iterator[Console]:
         """Connect to the admin console: through its Unix socket, unless `options` differ."""
         by_file: dict[str, Any] = {
             "host": str(self.proxy.base),

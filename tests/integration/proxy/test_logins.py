@@ -37,7 +37,7 @@ class Comer(Wire):
         super().__init__(socket.create_connection((HOST, proxy.port), timeout=WAIT_S))
         self.send(startup(user=user))
 
-    def __enter__(self) -> "Comer":
+    def __enter__(self) -> Comer:
         return self
 
     def __exit__(self, *_: object) -> None:

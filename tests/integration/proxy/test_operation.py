@@ -246,7 +246,7 @@ def heirs_pid(here: Live) -> int:
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link:
         try:
             link.connect(str(place))
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return 0
         return peer_pid_and_uid(link)[0]
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from flightmode.backups.port import BackupArchive
 from flightmode.errors import ArchiveError, ArchiveRefused, PostgresError
@@ -30,8 +30,6 @@ from flightmode.model.backups.backup_archive import (
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.steward.duty import DutyContext
-
-T = TypeVar("T")
 
 SIZE = 1 << 20
 DAMAGED, DROP = "damaged", "drop"
@@ -152,7 +150,7 @@ class Server:
     async def read_commits(self, segment: Path) -> list[WalCommit]:
         return [WalCommit(lsn, at) for lsn, at in _records(segment) if isinstance(at, float)]
 
-    async def run_with_disk_guard(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_disk_guard[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
     async def verify_all_data(self) -> None:
@@ -178,7 +176,7 @@ class Reports:
 
     known: dict[type, Any]
 
-    async def read_report(self, kind: type[T], _: str) -> T | None:
+    async def read_report[T](self, kind: type[T], _: str) -> T | None:
         return self.known.get(kind)
 
     read_request = read_report

@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -17,8 +16,6 @@ from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.steward.duties_setup import DAY, Reader, Server
 from tests.unit.views import STATE
 
-T = TypeVar("T")
-
 
 @dataclass
 class Desk:
@@ -27,11 +24,11 @@ class Desk:
     duty: str
     said: dict[str, object]
 
-    async def read_report(self, kind: type[T], duty: str) -> T | None:
+    async def read_report[T](self, kind: type[T], duty: str) -> T | None:
         found = self.said.get(duty)
         return found if isinstance(found, kind) else None
 
-    async def read_request(self, kind: type[T], duty: str) -> T | None:
+    async def read_request[T](self, kind: type[T], duty: str) -> T | None:
         return None
 
     async def read_readings(self) -> tuple[MachineReadings, ...]:

@@ -116,11 +116,11 @@ class World:
         return SimpleNamespace(find_healthy_primary=primary, plan_machines=plans, order_machines=str, update_all=every)
 
     @asynccontextmanager
-    async def api(self, *_: object) -> AsyncIterator["World"]:
+    async def api(self, *_: object) -> AsyncIterator[World]:
         yield self
 
     @asynccontextmanager
-    async def remotes(self, _: object, hosts: Sequence[str]) -> AsyncIterator[dict[str, "Host"]]:
+    async def remotes(self, _: object, hosts: Sequence[str]) -> AsyncIterator[dict[str, Host]]:
         yield {name: Host(self, name) for name in hosts}
 
 

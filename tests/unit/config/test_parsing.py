@@ -189,7 +189,7 @@ def test_any_table_is_accepted_or_the_one_error(table: str, value: dict[str, obj
     document[table] = value
     try:
         text = tomlkit.dumps(document)
-    except (ValueError, TypeError):  # TOML can't represent this value
+    except ValueError, TypeError:  # TOML can't represent this value
         return
     with contextlib.suppress(ConfigInvalid):
         assert isinstance(parse_config(text), Config)

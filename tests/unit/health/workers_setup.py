@@ -38,7 +38,7 @@ def build_status(
 ) -> Status:
     """`ago_s` is the age of the report from fra."""
     bodies = (TrafficBody.model_validate_json(encode_report(ProxyTraffic(app=each))) for each in (ams, fra))
-    heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies)))
+    heard = tuple(map(Heard, ("ams", "fra"), (0, ago_s), (each.traffic for each in bodies), strict=False))
     expected = replace(EXPECTED, provisioned_wall_s=WALL_S - 60) if is_upgrade else EXPECTED
     about = view("wit")
     evidence = CustomerEvidence(expected, 99, heard, releases=releases)

@@ -25,7 +25,6 @@ from flightmode.parts.app.store.archives import UploadedArchives
 from flightmode.parts.app.store.cluster_activity import read_cluster_activity
 from flightmode.parts.app.store.records import ReleaseRecords
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _TRIES: Final = 10
 _ORDERERS: Final = {
@@ -66,7 +65,7 @@ class ReleaseRoutes:
         overview = await self._read_overview(reader)
         if _has_no_news(overview, order_id, known_lines):
             with suppress(TimeoutError), self.records.watch_changes() as changed:
-                async with limit_time(self.longest_wait_s):
+                async with asyncio.timeout(self.longest_wait_s):
                     while _has_no_news(overview, order_id, known_lines):
                         await changed.wait()
                         changed.clear()

@@ -37,7 +37,7 @@ def _start(api: ApiContext, node: ApiNode) -> ApiPart:
 
 
 def _start_release_routes(
-    api: ApiContext, node: ApiNode, follower: "AppSettingsFollower", relay: RunnerRoutes
+    api: ApiContext, node: ApiNode, follower: AppSettingsFollower, relay: RunnerRoutes
 ) -> ApiPart:
     config = node.config
     if config.nodes[node.name].kind is NodeKind.WITNESS:

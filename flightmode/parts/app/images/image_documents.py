@@ -1,14 +1,13 @@
 """Reads the JSON documents of an image, in OCI's format or Docker's.  Pure."""
 
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from pydantic import AfterValidator, BaseModel, Field, TypeAdapter, ValidationError, model_validator
 
 from flightmode.errors import ProjectUnfit
 from flightmode.model.app.image_release import ImageLayer, ImageRelease
 
-_Parsed = TypeVar("_Parsed")
 _Digest = Annotated[
     str, Field(pattern="^sha256:[0-9a-f]{64}$"), AfterValidator(lambda text: text.removeprefix("sha256:"))
 ]
@@ -128,7 +127,7 @@ class ImageConfig(Platform):
         )
 
 
-def parse_document(kind: type[_Parsed], text: bytes) -> _Parsed:
+def parse_document[Parsed](kind: type[Parsed], text: bytes) -> Parsed:
     """Parse JSON.  Raises ProjectUnfit, whose message quotes no value, because variables may be secrets."""
     try:
         return TypeAdapter(kind).validate_json(text)

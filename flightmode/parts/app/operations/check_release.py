@@ -148,7 +148,7 @@ def parse_facts(machine: str, output: str) -> ReleaseFacts:
     lines = [each.removeprefix(MARK) for each in output[-ANSWER_BYTES:].split("\n") if each.startswith(MARK)]
     try:
         facts = _FACTS.validate_python(_clean_texts(json.loads("".join(lines[-1:]))))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ReleaseFacts(unasked=[f"anything on {machine}: the check gave no answer"])
     facts.variables = [each for each in facts.variables if re.fullmatch(r"\w+", each.name)]
     return facts

@@ -60,7 +60,7 @@ class CiAccess:
             try:
                 context.load_verify_locations(cadata=self.authority)
                 context.load_cert_chain(key_file.name)
-            except (ssl.SSLError, ValueError):
+            except ssl.SSLError, ValueError:
                 raise CiSecretInvalid(f"the certificate in {SECRET_VARIABLE} can't be used") from None
         return require_node_api(context, self.contacts)
 
@@ -90,7 +90,7 @@ def parse_ci_secret(pasted: str) -> CiAccess:
         content = json.loads(zlib.decompress(packed))
         contacts = {node: NodeContact(host, port) for node, (host, port) in content["nodes"].items()}
         return CiAccess(content["cluster"], content["name"], contacts, content["authority"], content["key_pair"])
-    except (ValueError, LookupError, TypeError, AttributeError, zlib.error):
+    except ValueError, LookupError, TypeError, AttributeError, zlib.error:
         raise CiSecretInvalid(f"{SECRET_VARIABLE} is cut off or damaged: it has {len(text)} characters") from None
 
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
@@ -55,9 +55,6 @@ from flightmode.process.background_tasks import start_reported_task
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
-
-T = TypeVar("T")
 
 _RENEW_S: Final = 10.0
 _POLL_S: Final = 0.5
@@ -179,7 +176,7 @@ class DeployMachines:
         path = self.instance.deploy_record_file
         try:
             copy = load_copy(text, self._keys, path)
-        except (RecordUnreadable, ValueError, RecursionError):
+        except RecordUnreadable, ValueError, RecursionError:
             raise DeployUnfinished(f"{name} can't be inspected: {path} is damaged") from None
         if not has_safe_release_names(copy.record):
             self.report(
@@ -384,7 +381,7 @@ async def fetch_cluster_record(cluster_dir: ClusterDir) -> DeployRecord | None:
 
     async def ask(cluster: ClusterClient, node: str) -> DeployRecord | None:
         with suppress(FlightmodeError, TimeoutError):
-            async with limit_time(_NODES_WITHIN_S):
+            async with asyncio.timeout(_NODES_WITHIN_S):
                 answer = await cluster.get(node, PATH)
             if answer.status == 200:
                 return codec.from_data(ReleasesOverview, answer.body).record.deploys
@@ -435,7 +432,7 @@ def build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
     return MachineLeftOut(f"{failure.message}.\nNothing was changed. {remedy}", hint=failure.hint_text)
 
 
-async def run_on_each(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+async def run_on_each[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
     """Work on all machines at once.  The first error is raised when all have ended."""
     listed = list(names)
     results = dict[str, T]()

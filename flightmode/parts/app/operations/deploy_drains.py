@@ -7,7 +7,7 @@ computer, and never ends one that the user has made.
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.errors import (
     ConfigError,
@@ -35,8 +35,6 @@ from flightmode.parts.entry.operations.node_requests import fetch_overview, post
 from flightmode.parts.entry.rules import drain_progress, drain_requests
 from flightmode.parts.entry.rules.drain_progress import PendingCondition
 from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
-
-T = TypeVar("T")
 
 _STORED_WITHIN_S: Final = 60.0
 FOLLOW_S: Final = 8 * REPORT_EVERY_S
@@ -349,7 +347,7 @@ class OptionalTraffic(DeployTraffic):
         if self._is_skipped:
             self._warn_not_drained(machine)
 
-    async def _run_unless_skipped(self, work: Callable[[], Awaitable[T]], otherwise: T) -> T:
+    async def _run_unless_skipped[T](self, work: Callable[[], Awaitable[T]], otherwise: T) -> T:
         if self._is_skipped:
             return otherwise
         try:

@@ -31,7 +31,6 @@ from flightmode.remote.local import LocalHost
 from flightmode.remote.port import CommandStreams, InteractiveHost
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.terminal import SshShell, has_terminal
-from flightmode.timeouts import limit_time
 
 Connect = Callable[[ClusterDir, str], Awaitable[InteractiveHost]]
 
@@ -61,7 +60,7 @@ async def run_command(
             try:
                 shells[name] = await connect(cluster_dir, name)
                 stack.push_async_callback(shells[name].close)
-                async with limit_time(_ANSWER_S):
+                async with asyncio.timeout(_ANSWER_S):
                     return await _inspect_machine(cluster_dir, name, shells[name], report, is_alone=not names[1:])
             except FlightmodeError as failure:
                 failures[name] = failure
@@ -182,7 +181,7 @@ async def _read_until(lease: CommandStreams, start: bytes) -> list[bytes]:
     """Return the lines up to one with this start.  It is missing if the lease is lost."""
     lines = list[bytes]()
     with suppress(HostUnreachable, TimeoutError):
-        async with limit_time(_ANSWER_S):
+        async with asyncio.timeout(_ANSWER_S):
             while line := await lease.read_line():
                 lines.append(line)
                 if line.startswith(start):

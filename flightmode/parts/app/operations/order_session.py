@@ -83,7 +83,7 @@ class OrderSession:
     async def _find_outcome(self, work: Callable[[], Awaitable[DeployResult]]) -> OrderOutcome:
         try:
             result = await work()
-        except (StoreError, NodeUnreachable):
+        except StoreError, NodeUnreachable:
             raise
         except FlightmodeError as failure:
             error = OrderError(failure.code, _shorten(failure.message), failure.hint_text)

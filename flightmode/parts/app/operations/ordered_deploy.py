@@ -258,7 +258,7 @@ class OwnerOrders:
     def _read_unseen_rollback(self) -> UnseenRollback:
         try:
             return codec.load(UnseenRollback, (self.deployer.cluster_dir.home / UNSEEN_ROLLBACK).read_bytes())
-        except (OSError, FlightmodeError):
+        except OSError, FlightmodeError:
             return UnseenRollback()
 
     def _remember_rollback(self, unseen: UnseenRollback) -> None:

@@ -89,7 +89,7 @@ def read_image(archive: bytes) -> ImageRelease | None:
         return None
     try:
         image = codec.load(ImageRelease, text)
-    except (RecordUnreadable, ValueError, RecursionError):
+    except RecordUnreadable, ValueError, RecursionError:
         raise ProjectUnfit(f"the release's archive has a {IMAGE_FILE} that is damaged or too large") from None
     if problem := find_image_problem(image):
         raise ProjectUnfit(f"the image can't be deployed: {problem}")
@@ -134,7 +134,7 @@ def read_plan(archive: bytes) -> BuildPlan | None:
         SpecifierSet(plan.uv_version)
         if plan.python.list_minors():
             return plan
-    except (RecordUnreadable, ValueError, RecursionError):
+    except RecordUnreadable, ValueError, RecursionError:
         pass
     raise ProjectUnfit(f"the release's archive has a {_PLAN} that is damaged or too large")
 

@@ -219,7 +219,7 @@ class ReleaseBuilder:
                 ran = await machines.run_step(name, steps.ReadWheelSurvey())
                 try:
                     self._survey = codec.from_data(WheelSurvey, json.loads(ran.out))
-                except (ValueError, FlightmodeError):
+                except ValueError, FlightmodeError:
                     problem = problem or Problem(failure_output(ran))
             if problem:
                 cause = build_failures.explain_build(problem.text, plan.package_list).cause

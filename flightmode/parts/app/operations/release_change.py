@@ -21,7 +21,6 @@ from flightmode.parts.app.operations.image_builder import ReadChunk
 from flightmode.parts.app.operations.owner_files import warn_of_pending_settings
 from flightmode.parts.app.operations.rollout import DeployRollout, Judge
 from flightmode.parts.app.operations.trusted_release_digests import compute_digest
-from flightmode.timeouts import limit_time
 
 _POST_WITHIN_S: Final = 1.5
 
@@ -160,7 +159,7 @@ async def _post_to_nodes(cluster_dir: ClusterDir, body: dict[str, str]) -> None:
     """Post to every node.  An older release answers 404, and one record is enough."""
     with suppress(FlightmodeError, TimeoutError):
         async with (
-            limit_time(_POST_WITHIN_S),
+            asyncio.timeout(_POST_WITHIN_S),
             operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster,
         ):
             posts = (cluster.post_to(node, DEPLOYS_PATH, body) for node in cluster.nodes)

@@ -71,7 +71,7 @@ class DigestFile:
     def _read(self) -> KnownDigests:
         try:
             return codec.load(KnownDigests, self.path.read_bytes()) if self.path else KnownDigests()
-        except (OSError, FlightmodeError):
+        except OSError, FlightmodeError:
             return KnownDigests()
 
     def _write(self, known: KnownDigests) -> None:

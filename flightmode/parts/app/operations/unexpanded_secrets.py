@@ -46,7 +46,7 @@ def _render_unexpanded_lines(path: Path) -> dict[str, str]:
     """Return the line that an older release has installed for each variable with a reference."""
     try:
         text = decode_text_file(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # Such a file changes no value, because the command that would install it refuses it.
         return {}
     written = dotenv_values(stream=io.StringIO(text), interpolate=False)

@@ -24,7 +24,7 @@ class ProjectFiles:
     """The project's directory.  It differs from the root only in a uv workspace."""
 
     @property
-    def root(self) -> "ProjectFiles":
+    def root(self) -> ProjectFiles:
         """The same files, seen from the release's root."""
         return ProjectFiles(self.files)
 

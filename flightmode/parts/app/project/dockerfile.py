@@ -27,7 +27,7 @@ class Copy:
     source: str
     destination: str
     """An absolute path.  It ends with a slash if it is known to be a directory."""
-    origin: "Stage | str"
+    origin: Stage | str
     """An earlier stage, another image, or an empty text for the build context."""
 
 
@@ -47,7 +47,7 @@ class Stage:
     runs: tuple[str, ...] = ()
     copies: tuple[Copy, ...] = ()
 
-    def list_needed_stages(self) -> list["Stage"]:
+    def list_needed_stages(self) -> list[Stage]:
         """Return the stages from which this one copies, directly or not, and then itself."""
         needed = [self]
         for stage in needed:
@@ -165,7 +165,7 @@ def _split_flags(text: str) -> tuple[dict[str, str], str]:
 def _parse_json_form(text: str) -> tuple[str, ...] | None:
     try:
         words = json.loads(text) if text.startswith("[") else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return None if words is None else tuple(map(str, words))
 

@@ -39,7 +39,7 @@ class PythonRange:
         minors = self.list_minors()
         return min((n for n in minors if n >= OLD_ENOUGH), default=minors[-1])
 
-    def narrow_to(self, minor: int) -> "PythonRange":
+    def narrow_to(self, minor: int) -> PythonRange:
         """Return the allowed versions of Python 3.`minor`."""
         if self.list_minors() == [minor]:
             return self

@@ -35,5 +35,5 @@ def _parse_plain_variables(toml: bytes) -> set[str]:
     """Return the names in [app.environment] of a host's own flightmode.toml, or none if that is damaged."""
     try:
         return set(tomllib.loads(toml.decode("utf-8-sig"))["app"]["environment"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return set()

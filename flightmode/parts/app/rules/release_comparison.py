@@ -59,7 +59,7 @@ _COMPARABLE_ANSWERS: Final = 3
 _NO_HARM: Final = TrialVerdict(False, "")
 
 
-def is_rollback_automatic(config: "Config", *, is_flying: bool) -> bool:
+def is_rollback_automatic(config: Config, *, is_flying: bool) -> bool:
     """Whether a bad release goes back without a person."""
     # Imported here, because the agent needs only the rest of this module.
     from flightmode.first_aid.choose_remedies import is_first_aid_automatic

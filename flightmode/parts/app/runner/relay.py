@@ -16,7 +16,6 @@ from flightmode.parts.app.runner.paths import CALL_PATH, INPUT_CHUNK_BYTES, OUTP
 from flightmode.parts.app.runner.verified_client import build_verified_client
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.remote.port import RemoteCommandResult
-from flightmode.timeouts import limit_time
 
 CONNECT_S: Final = 15.0
 _AGAIN_S: Final = 0.2
@@ -105,7 +104,7 @@ class RunnerLink:
         body = call.encode(chunk)
         problem = "the runner does not answer"
         try:
-            async with limit_time(within_s or SILENT_S):
+            async with asyncio.timeout(within_s or SILENT_S):
                 while True:
                     answer = await self._client.post(self._url, body, REQUEST_S)
                     if answer.body and not answer.problem:

@@ -24,7 +24,6 @@ from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import keys
 from flightmode.store.port import Put, StoredRecord
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("steward.releases")
 
@@ -165,7 +164,7 @@ class ConductorDuty:
                 _log.warning("stopping the conductor, because etcd does not answer", order=order.request.id)
                 return
             with suppress(StoreError, TimeoutError):
-                async with limit_time(left_s):
+                async with asyncio.timeout(left_s):
                     open_order = (await self._records.read()).value.order
                     if open_order is None:
                         # It has stored its outcome, and may still be closing its connections.
@@ -181,7 +180,7 @@ class ConductorDuty:
         try:
             with suppress(ProcessLookupError, TimeoutError):
                 process.terminate()
-                async with limit_time(self._timing.stop_s):
+                async with asyncio.timeout(self._timing.stop_s):
                     await process.wait()
         finally:
             with suppress(ProcessLookupError):
@@ -207,5 +206,5 @@ def _is_same_start(stored: ReleaseOrder | None, mine: ReleaseOrder) -> bool:
 
 async def _wait_for(event: asyncio.Event, within_s: float) -> None:
     with suppress(TimeoutError):
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             await event.wait()

@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.errors import RecordUnreadable, StoreError, StoreUnknown
 from flightmode.model.app.releases import OrderProgress, ReleasesRecord
@@ -20,8 +20,6 @@ from flightmode.store import codec, keys
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Put, Store, StoredRecord
 from flightmode.store.signatures import PRIVATE_FIELD
-
-T = TypeVar("T")
 
 _TRIES: Final = 10
 _WATCH_AGAIN_S: Final = 1.0
@@ -108,12 +106,12 @@ def _dump_record(record: ReleasesRecord) -> bytes:
     return _dump(record, hide_output(hide_settings(record)))
 
 
-def _dump(value: T, public: T) -> bytes:
+def _dump[T](value: T, public: T) -> bytes:
     private = {} if value == public else {PRIVATE_FIELD: codec.to_data(value)}
     return codec.dump_data(codec.to_data(public) | private)
 
 
-def _load(kind: type[T], value: bytes) -> T:
+def _load[T](kind: type[T], value: bytes) -> T:
     public = codec.load(kind, value)
     private = json.loads(value).get(PRIVATE_FIELD)
     return public if private is None else codec.from_data(kind, private)

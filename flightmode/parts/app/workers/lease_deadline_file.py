@@ -37,7 +37,7 @@ class LeaseFile:
             _, second = (await asyncio.to_thread(self._path.read_text)).splitlines()
             fields = json.loads(second)
             return LeaseMemory(**fields | {"row": fields["row"] and LeaseRow(**fields["row"])})
-        except (FileNotFoundError, ValueError, TypeError, KeyError):
+        except FileNotFoundError, ValueError, TypeError, KeyError:
             return None
 
     async def save_memory(self, memory: LeaseMemory, holder: str) -> None:

@@ -115,7 +115,7 @@ class AppWatcher:
                 for name, (state, queue) in report["workers"].items()
             }
             return stalls if now_s - report["at_s"] < _STALLS_LAST_S else {}
-        except (OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
+        except OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
             return {}
 
     def _read_file_scan(self, now_s: float) -> LocalFiles | None:
@@ -130,7 +130,7 @@ class AppWatcher:
                 bool(scan["is_partial"]),
             )
             return found if now_s - scan["at_s"] < _SCAN_LASTS_S else None
-        except (OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError):
+        except OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return None
 
 

@@ -16,7 +16,6 @@ from flightmode.machine.live_app_settings import AppSettingsFollower
 from flightmode.model.web.entry import mark_as_probe
 from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.web")
 
@@ -30,7 +29,7 @@ async def is_page_answered(port: int, host: str, path: str, within_s: float = _A
     headers = f"Host: {host}\r\nX-Forwarded-Proto: https\r\nUser-Agent: Flightmode-probe\r\nConnection: close"
     is_answered = False
     try:
-        async with limit_time(within_s):
+        async with asyncio.timeout(within_s):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             with closing(writer):
                 writer.write(f"GET {path} HTTP/1.1\r\n{headers}\r\n\r\n".encode())

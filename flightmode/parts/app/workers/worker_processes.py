@@ -179,7 +179,7 @@ def _read_processes(pids: Collection[int]) -> Iterator[_Process]:
             program, _, rest = (directory / "stat").read_text(errors="replace").partition("(")[2].rpartition(")")
             waits_in = (directory / "wchan").read_text()
             words = (directory / "cmdline").read_text(errors="replace").rstrip("\0 ").split("\0")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         fields = rest.split()
         if fields[0] == "Z":

@@ -31,7 +31,7 @@ async def step_down_node(cluster_dir: ClusterDir, name: str, access: ClusterAcce
             remotes = await stack.enter_async_context(access.connect_to_hosts(cluster_dir, hosts))
             # A cloud image accepts root's key, and refuses only the first command.
             await remotes[name].run("true")
-        except (HostUnreachable, HostRefused, HostKeyChanged):
+        except HostUnreachable, HostRefused, HostKeyChanged:
             report(Caution(f"SSH does not reach {name}. If the cache's primary still runs there, it may lose writes."))
             return
         try:

@@ -2,18 +2,16 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from flightmode.errors import FlightmodeError
-
-T = TypeVar("T")
 
 _GRACE_S: Final = 5.0
 """How long an answer that is due for renewal may stand in for the next."""
 WAIT_S: Final = 0.8
 
 
-class CachedSource(Generic[T]):
+class CachedSource[T]:
     """Asks at most once at a time.  A source that hangs does not hold up the rest of the page."""
 
     def __init__(self, ask: Callable[[], Awaitable[T]], now_s: Callable[[], float], every_s: float) -> None:

@@ -15,7 +15,6 @@ from flightmode.parts.history.rules.merge_records import merge_records
 from flightmode.parts.history.rules.timeline import build_timeline, describe_record_gaps
 from flightmode.parts.history.rules.up_down_periods import seconds_by_verdict
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _WITHIN_S: Final = 3.0
 _AROUND_S: Final = 1800.0
@@ -93,7 +92,7 @@ async def _fetch_records(
 
     async def read(node: str) -> None:
         try:
-            async with limit_time(_WITHIN_S):
+            async with asyncio.timeout(_WITHIN_S):
                 pages = [await page(node, "")]
                 while pages[-1].after:
                     pages.append(await page(node, pages[-1].after))

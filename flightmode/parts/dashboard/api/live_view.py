@@ -58,7 +58,7 @@ class ViewerRights:
     """The evidence of the checks, and the queries."""
 
     @staticmethod
-    def for_caller_kind(kind: CallerKind) -> "ViewerRights":
+    def for_caller_kind(kind: CallerKind) -> ViewerRights:
         return ViewerRights(kind in KNOWN, kind in OWNER_OR_DEPUTY, kind in OWNER)
 
 

@@ -26,13 +26,13 @@ class NodeSources:
         self._expected: FlightExpectations | None = None
         self._asking = asyncio.Lock()
 
-    async def preflight_expectations(self) -> "FlightExpectations":
+    async def preflight_expectations(self) -> FlightExpectations:
         if self._expected is None:
             await asyncio.to_thread(importlib.import_module, "flightmode.alerts.channels.build_channels")
             self._expected = await self._expected_from_config()
         return self._expected
 
-    async def _expected_from_config(self) -> "FlightExpectations":
+    async def _expected_from_config(self) -> FlightExpectations:
         from flightmode.alerts.channels.build_channels import list_expiring_tokens
         from flightmode.alerts.rules.expectations import read_expectations
         from flightmode.alerts.secret_names import HEARTBEAT_SECRET

@@ -12,7 +12,6 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.parts.dashboard.api.render import run_in_render_thread
 from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _POINTS: Final = 750
 """That many give steps of an hour for a month, and of two minutes for a day."""
@@ -39,10 +38,10 @@ async def read_series(sources: DashboardSources, from_s: float, to_s: float) -> 
 async def _fetch_peer_series(sources: DashboardSources, node: str, path: str) -> HistorySeries | None:
     """Return None if the node is slow or keeps no record.  Then the gap stays."""
     try:
-        async with limit_time(_PEER_S):
+        async with asyncio.timeout(_PEER_S):
             answer = await sources.get_from_node(node, path)
         return await run_in_render_thread(lambda: codec.from_data(HistorySeries, answer))
-    except (FlightmodeError, TimeoutError):
+    except FlightmodeError, TimeoutError:
         return None
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
@@ -17,8 +17,6 @@ from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.dashboard.api.format_units import format_short_time, format_size
 from flightmode.parts.dashboard.api.headline import add_full_stop
 from flightmode.parts.dashboard.api.release_panel import describe_order
-
-T = TypeVar("T")
 
 _THREAD: Final = ThreadPoolExecutor(1, "dashboard")
 
@@ -66,6 +64,6 @@ def render_template(name: str, **values: object) -> Markup:
     return Markup(_TEMPLATES.get_template(f"{name}.html").render(values))
 
 
-async def run_in_render_thread(work: Callable[[], T]) -> T:
+async def run_in_render_thread[T](work: Callable[[], T]) -> T:
     """Run work that takes the processor for a while."""
     return await asyncio.get_running_loop().run_in_executor(_THREAD, work)

@@ -102,7 +102,7 @@ class DashboardRoutes:
             (_LIST_STATEMENTS, self._defer(lambda page: page.list_statements)),
         ]
 
-    def _defer(self, choose: Callable[["DashboardHandlers"], Handler]) -> Handler:
+    def _defer(self, choose: Callable[[DashboardHandlers], Handler]) -> Handler:
         async def answer(request: Request) -> Response:
             async with self._loading:
                 if self._handlers is None:
@@ -113,7 +113,7 @@ class DashboardRoutes:
         return answer
 
 
-def _import_handlers() -> type["DashboardHandlers"]:
+def _import_handlers() -> type[DashboardHandlers]:
     from flightmode.parts.dashboard.api.handlers import DashboardHandlers
 
     return DashboardHandlers

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class ExternalSources(Protocol):
     """What needs flightmode.toml, the other nodes or PostgreSQL."""
 
-    async def preflight_expectations(self) -> "FlightExpectations":
+    async def preflight_expectations(self) -> FlightExpectations:
         """Return what `flightmode preflight` expects, as far as a node knows it."""
 
     async def get_from_node(self, node: str, path: str) -> Any:

@@ -10,7 +10,6 @@ from flightmode.errors import AgentUnavailable, NodeUnreachable, RequestUnfinish
 from flightmode.model.hosts.api_and_ssh_address import STALE_S, NodeContact
 from flightmode.operations.clients.api import StatusAnswer, freshness_rank
 from flightmode.operations.clients.https import HttpsConnection, HttpsReply, RequestNotSent
-from flightmode.timeouts import limit_time
 
 _CONNECT_S: Final = 2.0
 _NOT_AT_A_WITNESS: Final = ("/dashboard/queries", "/first-aid")
@@ -140,7 +139,7 @@ class DashboardNodePool:
             self._prefer_node(current[0])
 
     async def _send_with_timeout(self, node: str, request: ForwardedRequest) -> HttpsReply:
-        async with limit_time(self.answer_s):
+        async with asyncio.timeout(self.answer_s):
             return await self.send(node, request)
 
     def _prefer_node(self, node: str) -> None:

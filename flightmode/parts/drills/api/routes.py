@@ -91,7 +91,7 @@ class DrillApiSettings:
     """What the routes need of flightmode.toml."""
 
     archive_every_s: float = 60.0
-    schedule: "DrillSchedule | None" = None
+    schedule: DrillSchedule | None = None
 
 
 _UNSURE: Final = {503: "etcd did not answer, so it may or may not be recorded. It may be repeated."}

@@ -18,7 +18,6 @@ from flightmode.operations.rollout.provision import Amend, provision
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.remote.port import RemoteHost
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _STORE_WITHIN_S: Final = 20.0
 
@@ -78,7 +77,7 @@ class _NetworkDrillAccess:
 
     async def store_result(self, production: ClusterDir, result: DrillResultRecord) -> None:
         async with (
-            limit_time(_STORE_WITHIN_S),
+            asyncio.timeout(_STORE_WITHIN_S),
             operator_client(production, production.find_operator_cert(None, None)) as cluster,
         ):
             await cluster.post(DISASTER_PATH, codec.to_data(result))
@@ -88,11 +87,11 @@ async def _ask(production: ClusterDir, path: str) -> Mapping[str, Any]:
     """Return production's answer.  It is empty if production is down."""
     try:
         async with (
-            limit_time(_STORE_WITHIN_S),
+            asyncio.timeout(_STORE_WITHIN_S),
             operator_client(production, production.find_operator_cert(None, None)) as cluster,
         ):
             body: Mapping[str, Any] = (await cluster.get_best(path)).body
-    except (FlightmodeError, TimeoutError):
+    except FlightmodeError, TimeoutError:
         return {}
     return body
 

@@ -77,7 +77,7 @@ class FaultLedger:
             return dict(json.loads(path.read_text()))
         except FileNotFoundError:
             return {}
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise OSError(f"{path} is damaged: delete it") from None
 
     def _append_drill_id(self, name: str, drill_id: str) -> None:

@@ -13,7 +13,7 @@ REMOVE: Final = f"add table {TABLE}; delete table {TABLE}"
 """The nft command that ends the cut.  It may be repeated."""
 
 
-def render_isolation_rules(config: "Config", node: str) -> str:
+def render_isolation_rules(config: Config, node: str) -> str:
     """Render rules that drop nothing until `render_timed_isolation` fills their set.
 
     They silence the node's own ports, and keep it from the others' etcd, heartbeats and WAL store.  SSH, a web

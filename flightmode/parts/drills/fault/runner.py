@@ -14,7 +14,6 @@ from typing import Final, Protocol
 from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drills.drill_fault import DRILL_ID, LONGEST_S, DrillFaultKind, FaultOrder, Obstacles
 from flightmode.parts.drills.fault.ledger import FaultLedger
-from flightmode.timeouts import limit_time
 
 LONGEST_LINE: Final = 512
 _HEARS_WITHIN_S: Final = 10.0
@@ -51,9 +50,9 @@ async def serve_request(
             writer.close()
 
     try:
-        async with limit_time(_HEARS_WITHIN_S):
+        async with asyncio.timeout(_HEARS_WITHIN_S):
             asked = json.loads(await reader.readline())
-    except (ValueError, OSError, RecursionError):
+    except ValueError, OSError, RecursionError:
         asked = None
     try:
         await _dispatch_request(asked, target, ledger, tell)

@@ -8,13 +8,12 @@ from typing import Any, Final
 
 from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drills.drill_fault import SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
-from flightmode.timeouts import limit_time
 
 _NO_RUNNER: Final = "it has no fault runner; `flightmode upgrade` installs one"
 _PATIENCE_S: Final = 30.0
 
 
-def local_fault_client() -> "FaultRunnerClient":
+def local_fault_client() -> FaultRunnerClient:
     """Return the client of the runner that this process's unit names."""
     named = os.environ.get(SOCKET_VARIABLE)
     return FaultRunnerClient(Path(named) if named else None)
@@ -52,10 +51,10 @@ class FaultRunnerClient:
             text = f"its fault runner does not answer at {self._socket}: {failure.strerror}"
             raise FaultRefused(text) from None
         try:
-            async with limit_time(_PATIENCE_S):
+            async with asyncio.timeout(_PATIENCE_S):
                 writer.write(json.dumps(asked).encode() + b"\n")
                 answer: dict[str, Any] = json.loads(await reader.readline())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise FaultUnknown("its fault runner gave no answer") from None
         finally:
             writer.close()

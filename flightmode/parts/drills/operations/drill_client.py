@@ -6,7 +6,7 @@ The cluster does all the work.  So nothing here has to be undone if the command 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.errors import (
     AgentUnavailable,
@@ -33,8 +33,6 @@ from flightmode.parts.drills.rules.command_holds import explain_holds
 from flightmode.parts.drills.rules.state_machine import LATE_S
 from flightmode.polling import Poll
 from flightmode.store import codec
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.5
 SILENT_S: Final = 360.0
@@ -105,7 +103,7 @@ class DrillClient:
                 self._deprioritize_node(running.plan.target)
             await asyncio.sleep(POLL_S)
 
-    async def _call_with_retries(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _call_with_retries[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         async for _ in Poll(SILENT_S, POLL_S, now_s=self._now_s):
             try:
                 return await ask()
@@ -113,7 +111,7 @@ class DrillClient:
                 why = failure.message
         raise DrillOutcomeUnknown(f"no node has told of the drill for {humanize_duration(SILENT_S)}: {why}")
 
-    async def _get_from_any_node(self, kind: type[T], path: str) -> T:
+    async def _get_from_any_node[T](self, kind: type[T], path: str) -> T:
         failures: list[FlightmodeError] = []
         for node in tuple(self._nodes):
             try:

@@ -3,6 +3,7 @@
 No role but the superuser can create anything there, so the steward runs no code of a user.
 """
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Final, LiteralString
 
@@ -15,7 +16,6 @@ from flightmode.postgres.internal_databases import create_own_database, open_own
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch_rows
 from flightmode.postgres.sql.login import connect
-from flightmode.timeouts import limit_time
 
 _ANSWER_S: Final = 60.0
 """Longer than the proxy holds a client by default."""
@@ -98,7 +98,7 @@ class DrillRows:
     async def _connect(self) -> Connection:
         words = {"dbname": DATABASE, "application_name": "flightmode-drill", **self._login}
         try:
-            async with limit_time(_ANSWER_S):
+            async with asyncio.timeout(_ANSWER_S):
                 link = await connect(prepare_threshold=None, **words)
         except TimeoutError:
             raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None

@@ -9,7 +9,6 @@ import structlog
 from flightmode.errors import FlightmodeError
 from flightmode.model.drills.drill import WriterReport
 from flightmode.model.text.printable import escape_unprintable
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("proxy.drill")
 
@@ -134,7 +133,7 @@ class DrillWriter:
         try:
             # The rest of the rows show which ones were lost, so they stay for a day.
             if self._acknowledged and not self._rows_lost:
-                async with limit_time(_CLEANS_WITHIN_S):
+                async with asyncio.timeout(_CLEANS_WITHIN_S):
                     await self._rows.delete()
         except (FlightmodeError, TimeoutError) as failure:
             _log.warning("a later drill will delete this drill's rows", why=str(failure))

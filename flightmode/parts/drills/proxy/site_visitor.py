@@ -1,12 +1,12 @@
 """Requests the site's front page during a drill, as a customer's browser would."""
 
+import asyncio
 from typing import Final
 
 import aiohttp
 from yarl import URL
 
 from flightmode.model.web.entry import EntrySite
-from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 40.0
 """A page may wait while the proxy holds its statements."""
@@ -25,7 +25,7 @@ class SiteVisitor:
         addresses = list(self._site.machine_by_address)
         first, self._turn = self._turn % len(addresses), self._turn + 1
         try:
-            async with limit_time(WITHIN_S):
+            async with asyncio.timeout(WITHIN_S):
                 for address in (*addresses[first:], *addresses[:first]):
                     if (status := await self._fetch_http_status(address)) is not None:
                         return f"HTTP {status} at {address}" if status >= _SERVER_ERROR else ""
@@ -48,5 +48,5 @@ class SiteVisitor:
                 session.get(url, headers=headers, ssl=False, server_hostname=domain, allow_redirects=False) as reply,
             ):
                 return reply.status
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             return None

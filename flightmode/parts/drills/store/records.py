@@ -3,7 +3,6 @@
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from flightmode.model.backups.backup_archive import REHEARSAL_DUTY, RehearsalRequest
 from flightmode.model.cluster.audit_log import AuditEntry
@@ -23,8 +22,6 @@ from flightmode.store import codec, keys
 from flightmode.store.alert_requests import TEST_REQUEST, ReachTest
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Delete, Put, Store, StoredRecord
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +132,7 @@ class DrillRecords:
     async def _read_stored_history(self) -> StoredRecord[DrillResultHistory]:
         return await self._read_record(DrillResultHistory, keys.drill_history(self.cluster))
 
-    async def _read_record(self, kind: type[T], key: str) -> StoredRecord[T]:
+    async def _read_record[T](self, kind: type[T], key: str) -> StoredRecord[T]:
         entry = (await self.store.read(key)).entries.get(key)
         if entry is None:
             return StoredRecord(key, kind(), 0)

@@ -129,7 +129,7 @@ class AcmeClient:
     def _order(self, url: str) -> Any:
         try:
             return messages.Order.from_json(self._fetch(url).json())
-        except (messages.Error, errors.ClientError):
+        except messages.Error, errors.ClientError:
             if self._net.status in _UNKNOWN_ORDER:
                 raise OrderFailed("the authority has forgotten the order") from None
             raise
@@ -192,7 +192,7 @@ def handle_call(verb: str, arguments: Sequence[str], settings: Sequence[Any]) ->
     directory, domains, email, roots = settings
     try:
         net = AcmeNetwork(roots)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         return _failure_reply("the secret entry-ca is not in PEM. Save the authority's roots there again")
     try:
         call: Callable[..., object] = getattr(AcmeClient(directory, domains, email, net), verb)

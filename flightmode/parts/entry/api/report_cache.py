@@ -22,7 +22,6 @@ from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPOR
 from flightmode.parts.entry.store.records import EntryRecords, EntryState
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import keys
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("api.entries")
 
@@ -171,7 +170,7 @@ class EntryReportCache:
                 if self._copy is not None and (watching is None or watching.done()):
                     watching = start_reported_task(self._watch_etcd(self._cached_revision(), changed))
                 with contextlib.suppress(TimeoutError):
-                    async with limit_time(_CONFIRM_S if has_read else _AGAIN_S):
+                    async with asyncio.timeout(_CONFIRM_S if has_read else _AGAIN_S):
                         await changed.wait()
         finally:
             if watching is not None:

@@ -37,7 +37,6 @@ from flightmode.parts.entry.rules.order_acceptance import (
     report_interval_s,
 )
 from flightmode.pki.validate_site_certificate import describe_certificate
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("entry.controller")
 
@@ -94,7 +93,7 @@ class EntryController:
                 except Exception:
                     _log.exception("internal error in the entry's controller")
                 with suppress(TimeoutError):
-                    async with limit_time(began_s + every_s - self._now_s()):
+                    async with asyncio.timeout(began_s + every_s - self._now_s()):
                         await self._woken.wait()
         finally:
             await self._nodes.close()

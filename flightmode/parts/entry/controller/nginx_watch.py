@@ -6,7 +6,6 @@ from contextlib import closing
 from typing import Final
 
 from flightmode.model.web import nginx_paths
-from flightmode.timeouts import limit_time
 
 SILENT_S: Final = 20.0
 """How long nginx may be silent.  Its restart can take ten seconds."""
@@ -37,7 +36,7 @@ class NginxWatch:
 async def _is_nginx_answering(socket_path: str) -> bool:
     """Return whether nginx answers.  A connection alone succeeds also while it hangs."""
     try:
-        async with limit_time(_ANSWERS_S):
+        async with asyncio.timeout(_ANSWERS_S):
             reader, writer = await asyncio.open_unix_connection(socket_path)
             with closing(writer):
                 writer.write(_REQUEST)

@@ -18,7 +18,6 @@ from flightmode.operations.clients.https import HttpsConnection
 from flightmode.pki.tls_contexts import ReloadingClientTls
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import codec
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("entry.nodes")
 
@@ -65,7 +64,7 @@ class EntryReportSender:
     async def _send_report(self, url: str, body: bytes) -> tuple[str, bytes]:
         """Return the problem, if any, and the answer.  The problem never quotes the answer."""
         try:
-            async with limit_time(_WITHIN_S):
+            async with asyncio.timeout(_WITHIN_S):
                 status, answer = await self._link_to(url).request("POST", REPORT_PATH, body, connect_s=_WITHIN_S)
         except (OSError, FlightmodeError) as failure:
             return str(failure) or "no answer in time", b""
@@ -79,7 +78,7 @@ class EntryReportSender:
         try:
             if not why:
                 orders = codec.from_data(OrdersAnswer, json.loads(answer)).orders
-        except (RecordUnreadable, ValueError):
+        except RecordUnreadable, ValueError:
             # The error may quote the answer, which may hold a private key.
             why = "its answer can't be read"
         if why != self._whys.get(url, ""):

@@ -14,7 +14,6 @@ from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import DEADLINE_S, NameServer
 from flightmode.parts.entry.dns.record_types import RecordLocation, build_record_set
 from flightmode.parts.entry.dns.tcp_exchange import exchange_message, extract_records
-from flightmode.timeouts import limit_time
 
 _ANSWERS_S: Final = 5.0
 _MOST_ADDRESSES: Final = 2
@@ -37,11 +36,11 @@ class AuthoritativeServers:
             return tuple(NameServer(each, (each,)) for each in self.given)
         try:
             resolver = self.resolver or dns.asyncresolver.Resolver()
-            async with limit_time(DEADLINE_S):
+            async with asyncio.timeout(DEADLINE_S):
                 listed = await resolver.resolve(f"{zone}.", "NS")
                 names = sorted(each.to_text().lower() for each in listed)
                 return tuple(await asyncio.gather(*(_resolve_name_server(resolver, each) for each in names)))
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             raise DnsError(f"{zone} has no name servers in DNS: check entry.dns.zones") from None
         except (dns.exception.DNSException, TimeoutError) as failure:
             why = type(failure).__name__
@@ -52,7 +51,7 @@ class AuthoritativeServers:
         for address in server.addresses:
             query = dns.message.make_query(name, kind, flags=0)
             try:
-                async with limit_time(self.answers_s):
+                async with asyncio.timeout(self.answers_s):
                     answer = await exchange_message(query, address, self.port)
                 return build_record_set(place, extract_records(answer, place, address))
             except TimeoutError:

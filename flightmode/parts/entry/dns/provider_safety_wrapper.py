@@ -1,5 +1,6 @@
 """What all providers share: the deadline, and a fresh look at the records before each change."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -10,7 +11,6 @@ from flightmode.model.web import cloudflare
 from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.port import CHANGE_DEADLINE_S, DEADLINE_S
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation, build_record_set, locate_in_zone
-from flightmode.timeouts import limit_time
 
 Steps = Iterable[Awaitable[object]]
 """Requests that each make one change.  A generator, so that a failure leaves none unawaited."""
@@ -85,7 +85,7 @@ class CheckedDnsProvider:
     @asynccontextmanager
     async def _deadline_guard(self, deadline_s: float) -> AsyncIterator[None]:
         try:
-            async with limit_time(deadline_s):
+            async with asyncio.timeout(deadline_s):
                 yield
         except TimeoutError:
             raise deadline_error(deadline_s) from None

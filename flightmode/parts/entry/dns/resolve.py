@@ -32,5 +32,5 @@ async def resolve_addresses(name: str, servers: Sequence[str], port: int, within
 async def _resolve_values(resolver: dns.asyncresolver.Resolver, name: str, kind: str) -> list[str]:
     try:
         return [each.to_text() for each in await resolver.resolve(f"{name}.", kind)]
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []

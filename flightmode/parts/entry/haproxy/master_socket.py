@@ -13,7 +13,6 @@ from typing import Final
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.polling import Poll
-from flightmode.timeouts import limit_time
 
 SOCKET: Final = "master.sock"
 _WITHIN_S: Final = 3.0
@@ -131,7 +130,7 @@ class HaproxyMaster:
 
     async def _send_command(self, command: str) -> str:
         try:
-            async with limit_time(_WITHIN_S):
+            async with asyncio.timeout(_WITHIN_S):
                 reader, writer = await asyncio.open_unix_connection(self._socket)
                 try:
                     writer.write(f"{command}\n".encode())
@@ -139,7 +138,7 @@ class HaproxyMaster:
                     return (await reader.read()).decode(errors="replace")
                 finally:
                     writer.close()
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             raise HaproxySilent("HAProxy is not running") from None
         except OSError as wrong:
             why = wrong.strerror or f"no answer within {_WITHIN_S:g} s"

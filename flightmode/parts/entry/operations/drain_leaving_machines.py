@@ -57,7 +57,7 @@ async def _check_out_of_user_dns(
             if await is_haproxy_stopped(remotes[name]):
                 return
             reasons = await find_domains_pointing_here(remotes[name], site.domains, going, staying)
-    except (HostUnreachable, HostRefused, HostKeyChanged):
+    except HostUnreachable, HostRefused, HostKeyChanged:
         report(Caution(f"Remove {' and '.join(going)} of {name} from your DNS records."))
         return
     if reasons:

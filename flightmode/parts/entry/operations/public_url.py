@@ -36,7 +36,6 @@ from flightmode.parts.entry.dns.resolve import resolve_addresses
 from flightmode.parts.entry.operations.node_requests import PublicUrlProblem
 from flightmode.parts.entry.provision.operator_files import read_extra_roots
 from flightmode.steward.website_probe import FAILURES, describe_request_error
-from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 10.0
 _MOST_REDIRECTS: Final = 5
@@ -205,7 +204,7 @@ class PublicUrlCheck:
 
     async def _fetch(self, client: _Client, url: URL, address: str) -> _Answer | Exception:
         try:
-            async with limit_time(self.within_s):
+            async with asyncio.timeout(self.within_s):
                 return await self._fetch_with_any_authority(client, url, address)
         except (*FAILURES, DnsError) as failure:
             return failure

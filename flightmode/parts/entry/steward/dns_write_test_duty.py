@@ -184,7 +184,7 @@ class DnsTrial:
             try:
                 served = [await asked.query_records(server, each.name, each.kind) for each in tests]
                 took_s = self.clocks.now_s() - began_s
-                faults = list(filter(None, map(_describe_mismatch, tests, served)))
+                faults = list(filter(None, map(_describe_mismatch, tests, served, strict=True)))
                 if not faults:
                     kinds = ((each, kind) for each in domains for kind in ("A", "AAAA"))
                     sets = [*served, *[await asked.query_records(server, *each) for each in kinds]]

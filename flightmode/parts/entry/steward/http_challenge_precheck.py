@@ -18,7 +18,6 @@ from flightmode.model.web import cloudflare
 from flightmode.model.web.entry import DnsDutyState, EntrySite
 from flightmode.parts.entry.rules.certificate_renewal import published_addresses
 from flightmode.steward.website_probe import FAILURES, describe_request_error
-from flightmode.timeouts import limit_time
 
 WITHIN_S: Final = 5.0
 _MOST_BYTES: Final = 1024
@@ -144,7 +143,7 @@ class HttpChallengeCheck:
         path = f"/.well-known/acme-challenge/{token}"
         url = URL.build(scheme="http", host=address, port=self.site.http_port, path=path)
         try:
-            async with limit_time(self.within_s):
+            async with asyncio.timeout(self.within_s):
                 reply, body = await _http_get(session, url, domain)
                 target = URL(reply.headers.get("Location", ""))
                 # A CDN may redirect to HTTPS.  The authority follows, and verifies no certificate.

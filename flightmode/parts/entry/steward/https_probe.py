@@ -17,7 +17,6 @@ from flightmode.model.web.entry import UNCHECKED_HEADER, EntrySite
 from flightmode.operations.clients.https import HttpStream, InvalidHttp
 from flightmode.parts.entry.rules.probe_streaks import EVERY_S, UNCHECKED, ProbeResult
 from flightmode.steward.website_probe import describe_request_error
-from flightmode.timeouts import limit_time
 
 PROBES_A_CONNECTION: Final = 10
 """So the certificate is verified every 30 seconds."""
@@ -46,7 +45,7 @@ class _Connection:
     async def is_reusable(self) -> bool:
         """Read the rest of the response, unless that takes long."""
         try:
-            async with limit_time(_BODY_WITHIN_S):
+            async with asyncio.timeout(_BODY_WITHIN_S):
                 while await self.stream.read_body_part() is not None:
                     continue
         except _FAILURES:
@@ -71,7 +70,7 @@ class HttpsProbe:
         try:
             if not _has_route(address):
                 return None
-            async with limit_time(self._within_s):
+            async with asyncio.timeout(self._within_s):
                 status = await self._probe_open_connection(address, verifies)
                 if status is None:
                     connection = await self._connect(address, verifies)

@@ -1,7 +1,6 @@
 """Reads and writes the records of the web entry."""
 
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from flightmode.errors import RecordUnreadable
 from flightmode.model.drills.drill import EntryFault
@@ -9,8 +8,6 @@ from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, EntryProb
 from flightmode.model.web.floating_address import FloatingRecord
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store, StoredRecord, StoreSnapshot
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +46,7 @@ class EntryRecords:
             codec.load_from_snapshot(EntryFault, taken, keys.entry_record(self.cluster, "fault")) or EntryFault(),
         )
 
-    async def compare_and_swap(self, before: StoredRecord[T], value: T) -> StoredRecord[T] | None:
+    async def compare_and_swap[T](self, before: StoredRecord[T], value: T) -> StoredRecord[T] | None:
         """Write the record, unless it has changed since `before`.  Then return None."""
         compare, put = Compare(before.key, before.revision), Put(before.key, codec.dump(value))
         done = await self.store.commit((compare,), (put,))
@@ -61,7 +58,7 @@ class EntryRecords:
         key = keys.entry_record(self.cluster, kind, value.node)
         await self.store.commit((), (Put(key, codec.dump(value)),))
 
-    def _decode_record(self, taken: StoreSnapshot, kind: type[T], name: str) -> StoredRecord[T]:
+    def _decode_record[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> StoredRecord[T]:
         key = keys.entry_record(self.cluster, name)
         entry = taken.entries.get(key)
         if entry is None:
@@ -72,7 +69,7 @@ class EntryRecords:
             raise RecordUnreadable(f"this release can't read {key}")
         return StoredRecord(key, value, entry.mod_revision)
 
-    def _decode_node_records(self, taken: StoreSnapshot, kind: type[T], name: str) -> tuple[T, ...]:
+    def _decode_node_records[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> tuple[T, ...]:
         below = f"{keys.entry_record(self.cluster, name)}/"
         found = (codec.load_from_snapshot(kind, taken, key) for key in taken.entries if key.startswith(below))
         return tuple(each for each in found if each is not None)

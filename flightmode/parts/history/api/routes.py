@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from pydantic import BaseModel
 from starlette.requests import Request
@@ -26,8 +26,6 @@ from flightmode.model.text.time_units import HOUR_S
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.recorder.reader import MOST_POINTS, RecordReader
 from flightmode.store import codec
-
-T = TypeVar("T")
 
 _MOST_WAITING: Final = 32
 LAST_S: Final = 1e11
@@ -114,7 +112,7 @@ class RecordRoutes:
             (_GET_LATEST_SAMPLE, self.get_latest_sample),
         ]
 
-    async def read_in_thread(self, ask: Callable[[RecordReader], T]) -> T:
+    async def read_in_thread[T](self, ask: Callable[[RecordReader], T]) -> T:
         """Return what `ask` gets from the reader.  Raises RecordUnavailable."""
         if self._reader is None:
             raise RecordUnavailable("this node keeps no record")

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer, shell_quote
@@ -18,8 +18,6 @@ from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord, merge_records
 from flightmode.store import codec
-
-Page = TypeVar("Page", HistoryPage, UptimePage)
 
 _MOST_PAGES: Final = 2000
 _SLACK_S: Final = 3600.0
@@ -60,7 +58,7 @@ class ClusterHistory:
         self.merged = self._merge_pages()
 
     @classmethod
-    async def fetch(cls, cluster: ClusterClient) -> "ClusterHistory":
+    async def fetch(cls, cluster: ClusterClient) -> ClusterHistory:
         """Ask the nodes.  Raises like `fetch_records`."""
         asked_s = time.time()
         return cls(*await fetch_records(cluster, 0.0, asked_s + 86400), asked_s)
@@ -121,7 +119,7 @@ def _build_query_path(path: str, from_s: float, to_s: float, more: dict[str, str
     return f"{path}?{urlencode({'from': f'{max(from_s, 0):.3f}', 'to': f'{to_s:.3f}', **more})}"
 
 
-async def _fetch_from_all_nodes(
+async def _fetch_from_all_nodes[Page: (HistoryPage, UptimePage)](
     cluster: ClusterClient, kind: type[Page], path: str
 ) -> tuple[list[Page], dict[str, str]]:
     asked = await asyncio.gather(*(_fetch_node_pages(cluster, node, kind, path) for node in cluster.nodes))
@@ -133,7 +131,7 @@ async def _fetch_from_all_nodes(
     return pages, {node: _URL.sub("", each.message) for node, each in failures.items()}
 
 
-async def _fetch_node_pages(
+async def _fetch_node_pages[Page: (HistoryPage, UptimePage)](
     cluster: ClusterClient, node: str, kind: type[Page], path: str
 ) -> list[Page] | FlightmodeError:
     """Return all pages of one node.  A part of them would hide its newest facts."""

@@ -148,7 +148,7 @@ class RecordReader:
                 (version,) = db.execute("PRAGMA user_version").fetchone()
                 if version > schema.VERSION:
                     raise ValueError(f"a newer release wrote it, in format {version}")
-            except (sqlite3.Error, ValueError):
+            except sqlite3.Error, ValueError:
                 db.close()
                 raise
             if version:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import structlog
 
@@ -23,7 +23,6 @@ from flightmode.parts.history.steward.peer_clock_poller import PeerPoller
 from flightmode.parts.history.steward.traffic_counts import TrafficCounter
 from flightmode.postgres.health.log_errors import LogErrorReader
 from flightmode.steward.loop import StewardClocks
-from flightmode.timeouts import limit_time
 
 _log = structlog.get_logger("steward.record")
 
@@ -37,8 +36,6 @@ _JUMP_S: Final = 0.5
 _COMPLAIN_S: Final = 60.0
 _MOST_WAITING: Final = 2000
 """The rows of each kind that wait in memory while the file can't be written."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,9 +205,9 @@ class RecordCollector:
 
     async def _read_etcd_events(self, term: int) -> None:
         try:
-            async with limit_time(_STORE_S):
+            async with asyncio.timeout(_STORE_S):
                 await self._sources.store.emit_new_events(term, self.add_event)
-        except (StoreError, TimeoutError):
+        except StoreError, TimeoutError:
             self._sources.store.emit_alert_events(
                 await self._run_in_disk_thread(self._sources.offline_book), self.add_event
             )
@@ -233,5 +230,5 @@ class RecordCollector:
             )
         self._batch, self._problem, self._well_s = RecordBatch(), "", self._clocks.now_s()
 
-    async def _run_in_disk_thread(self, work: Callable[[], T]) -> T:
+    async def _run_in_disk_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work))

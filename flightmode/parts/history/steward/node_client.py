@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import Mapping
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import structlog
 
@@ -16,8 +16,6 @@ _log = structlog.get_logger("steward.record")
 _WITHIN_S: Final = 2.0
 _KEEP_S: Final = 25.0
 """Less than the time after which the API closes an idle connection."""
-
-T = TypeVar("T")
 
 
 class RecordNodeClient(Protocol):
@@ -49,7 +47,7 @@ class HttpsRecordClient:
         await self._client.close()
 
 
-def _decode_reply(kind: type[T], url: str, reply: NodeReply) -> T | None:
+def _decode_reply[T](kind: type[T], url: str, reply: NodeReply) -> T | None:
     found = None if reply.problem else codec.load_if_readable(kind, reply.body)
     if found is None:
         _log.debug("a node gives nothing for the record", url=url, why=reply.problem or "its answer can't be read")

@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psycopg
 
@@ -43,8 +43,6 @@ from flightmode.parts.imports.postgres.suspend_constraints import suspend_constr
 from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord, ImportTarget
 from flightmode.postgres.sql.connection import Connection
 
-T = TypeVar("T")
-
 _PROGRESS_S: Final = 5.0
 METHOD: Final = "method of comparison"
 """A key of `ImportRecord.definitions`.  Releases that did not compare whole dumps did not write it."""
@@ -63,7 +61,7 @@ class ContentHashes:
     """The hashes of generated `tsvector` columns, and of the tables of extensions."""
     differing_others: Sequence[str] = ()
 
-    def find_generated_mismatches(self, other: "ContentHashes") -> list[str]:
+    def find_generated_mismatches(self, other: ContentHashes) -> list[str]:
         """Name the tables that differ only in their generated columns."""
         different = list_changed_keys(self.tables, other.tables)
         return [each for each in different if self.tables[each][:2] == other.tables[each][:2]]
@@ -117,7 +115,7 @@ class ImportSteps:
         data_dir = self.target.config.data_dir
         return data_dir.with_name(f"{data_dir.name}.import")
 
-    async def run_with_progress(
+    async def run_with_progress[T](
         self, title: str, work: Awaitable[T], amount: Callable[[], Awaitable[str]] | None = None
     ) -> T:
         """Report the progress of a long step, and cancel it before it fills the disk."""

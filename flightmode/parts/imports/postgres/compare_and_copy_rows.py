@@ -54,7 +54,7 @@ async def _hash_table(link: Connection, table: ImportedTable, path: Sequence[str
     try:
         async with link.transaction():
             ((count, *sums),) = await fetch_rows(link, "{}", query)
-    except (psycopg.ProgrammingError, psycopg.errors.OutOfMemory):
+    except psycopg.ProgrammingError, psycopg.errors.OutOfMemory:
         # The planner reads the functions of the table's indexes, and one of them needs the path.
         # Or a parallel worker has reached its limit on memory.
         # The rows are still written under ours.  A cursor can't use parallel workers.

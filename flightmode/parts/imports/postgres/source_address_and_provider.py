@@ -38,7 +38,7 @@ class ImportSource:
         """Read a URL or a connection string.  Raises RequestWrong, which never quotes it."""
         try:
             words = {name: str(value) for name, value in conninfo_to_dict(url).items()}
-        except (psycopg.Error, UnicodeError):
+        except psycopg.Error, UnicodeError:
             text = f"the source must look like {_EXAMPLE}, with only libpq's own parameters"
             raise RequestWrong(text, hint=_HELP) from None
         password = words.pop("password", "")

@@ -63,5 +63,5 @@ class JobRoutes:
 def _load_stored_runs(path: Path) -> CachedJobRuns | None:
     try:
         return codec.load(CachedJobRuns, path.read_bytes())
-    except (OSError, ValueError, RecordUnreadable):
+    except OSError, ValueError, RecordUnreadable:
         return None

@@ -2,7 +2,6 @@
 
 import asyncio
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from flightmode.errors import FlightmodeError, NodeTooOld, NodeUnreachable, RequestUnfinished, RequestWrong
 from flightmode.model.postgres.running_queries import (
@@ -16,18 +15,16 @@ from flightmode.model.postgres.running_queries import (
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.store import codec
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class QueryAnswers(Generic[T]):
+class QueryAnswers[T]:
     """The answer of each node, or why it has none."""
 
     by_node: dict[str, T]
     failures: dict[str, FlightmodeError]
 
 
-async def ask_all_nodes(cluster: ClusterClient, path: str, kind: type[T]) -> QueryAnswers[T]:
+async def ask_all_nodes[T](cluster: ClusterClient, path: str, kind: type[T]) -> QueryAnswers[T]:
     """Ask all nodes at once.  Raises FlightmodeError if none answers."""
     answers: QueryAnswers[T] = QueryAnswers({}, {})
 

@@ -262,7 +262,7 @@ async def _run_over_ssh(
         return found
     try:
         told = json.loads(ran.err.splitlines()[-1])["error"]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         if "No such option" in ran.err:
             text = f"{name} runs an older release, which can't check the copy for real data"
             raise HostRefused(text, hint="flightmode upgrade") from None

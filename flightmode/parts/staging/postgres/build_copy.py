@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode import process
 from flightmode.errors import DataDirModeUnsafe, MomentUnreachable, PostgresCommandFailed, RequestWrong, shell_quote
@@ -40,8 +40,6 @@ from flightmode.postgres.system.os_user import look_up_staging_user
 from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
-
-T = TypeVar("T")
 
 _STARTS_S: Final = 300
 _ANSWER_S: Final = 60.0
@@ -101,7 +99,7 @@ class StagingCopyBuilder:
         found = look_up_staging_user(self.user)
         return replace(self._restored_config, user=found.pw_name, uid=found.pw_uid, gid=found.pw_gid)
 
-    def _run_as_owner(self, work: Callable[[], T]) -> T:
+    def _run_as_owner[T](self, work: Callable[[], T]) -> T:
         """Work on the files of the copy with the rights of its user, who may have made links."""
         config = self._config
         with limit_thread_to_user(config.uid, config.gid):

@@ -72,7 +72,7 @@ def stop_server(home: Path) -> None:
     try:
         # A link could lead to the cluster's own server, also one that is made while we wait.
         number = os.open(home / "data", os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     try:
         data_dir = Path(f"/proc/self/fd/{number}")

@@ -82,7 +82,7 @@ class PrimaryWal:
         """For each segment that can be had, a time after its last commit."""
 
     @classmethod
-    async def open(cls, config: PostgresConfig, restoring: NodeRestore) -> "PrimaryWal":
+    async def open(cls, config: PostgresConfig, restoring: NodeRestore) -> PrimaryWal:
         """Look at pg_wal.  Raises RequestWrong unless this machine has the primary."""
         written = await restoring.server.read_wal_position()
         if written is None:

@@ -154,7 +154,7 @@ async def _find_tables_by_name(config: PostgresConfig, database: str, name: str)
     for spelling in (quote_qualified_name(*name.split(".")), name):
         try:
             rows = await query_catalogs(config, database, _TABLE_BY_NAME, spelling)
-        except (psycopg.ProgrammingError, psycopg.NotSupportedError, RequestWrong):
+        except psycopg.ProgrammingError, psycopg.NotSupportedError, RequestWrong:
             # The name is not valid SQL, or can't be encoded for this database.
             continue
         if rows:

@@ -92,7 +92,7 @@ class SequencePosition:
         value = origin + (furthest - origin) // self.step * self.step
         return value if self.low <= value <= self.high else None
 
-    def last_id_before_reset(self, then: "SequencePosition") -> int | None:
+    def last_id_before_reset(self, then: SequencePosition) -> int | None:
         """Return the last ID of an earlier state, if the sequence was set back behind it since.
 
         A sequence that has gone further, or has got another step, keeps the steps of today.

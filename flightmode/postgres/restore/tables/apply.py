@@ -220,7 +220,7 @@ class _PlanRunner:
                         async with self._live_session.link.transaction():
                             await self._restorer.run_privileged(copy.grants[0].sql)
                     await copy_rows(copy.load, self._old, self._restorer, self._room)
-            except (psycopg.DatabaseError, RowsDiffer):
+            except psycopg.DatabaseError, RowsDiffer:
                 if shape is copy.shapes[-1]:
                     raise
             else:

@@ -54,7 +54,7 @@ class Phones:
     def wall_s(self) -> float:
         return MIDNIGHT_S + self.hour * HOUR_S
 
-    def watch(self, *signals: AlertSignal, until: float, step: float = 1) -> "Phones":
+    def watch(self, *signals: AlertSignal, until: float, step: float = 1) -> Phones:
         look = ClusterObservation(signals, ServiceLevel.SERVED, sure=True, served=True)
         while self.hour < until:
             self.book = apply_observation(self.book, look, self.wall_s)

@@ -33,7 +33,7 @@ SLOWEST = TopStatements(slowest=(StatementStats(f"db{MARKUP}", f'SELECT "{MARKUP
 class Others:
     """The page's `ExternalSources`: the other nodes, and PostgreSQL."""
 
-    nodes: "dict[str, Node]" = field(default_factory=dict)
+    nodes: dict[str, Node] = field(default_factory=dict)
     configured: FlightExpectations = field(default_factory=lambda: FlightExpectations({}, (), pace=None))
     counted: TopStatements = SLOWEST
 

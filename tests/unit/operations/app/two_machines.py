@@ -55,7 +55,7 @@ class Host:
     """Does in memory what the scripts do.  tests/integration/test_deploy.py runs the real ones."""
 
     name: str
-    site: "Site"
+    site: Site
     current: str = ""
     passed: str = ""
     migrated: str = ""
@@ -247,5 +247,5 @@ class Site:
         return NodeResponse(node, 202, {"revision": 1})
 
     @asynccontextmanager
-    async def _client(self, *_: object) -> AsyncIterator["Site"]:
+    async def _client(self, *_: object) -> AsyncIterator[Site]:
         yield self

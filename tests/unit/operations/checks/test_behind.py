@@ -38,7 +38,7 @@ class Node:
         store = MemoryStore(MemoryCluster())
         self.app = make_app(self.face, store, "main", access, Records(), processes=processes)
 
-    async def asked_by(self, user_agent: str, certificate: str = "web") -> "Node":
+    async def asked_by(self, user_agent: str, certificate: str = "web") -> Node:
         body, headers = build_range_request(keys.cluster_prefix("main")), {"user-agent": user_agent}
         path = "/v3/kv/range"
         reply = await call(self.app, "POST", path, body, certificate=certificate, headers=headers)

@@ -55,7 +55,7 @@ class Port:
     async def follow(self, link: str, host: str = HOST):
         return await call(self.app, "GET", "/", query=urlsplit(link).query, headers={"host": host})
 
-    async def logged_in(self) -> "Port":
+    async def logged_in(self) -> Port:
         reply = await self.follow(self.session.new_login_link())
         self.cookie = reply.headers["set-cookie"].partition(";")[0]
         return self

@@ -83,7 +83,7 @@ class World:
     async def close(self) -> None: ...
 
     @asynccontextmanager
-    async def client(self, *_: object) -> AsyncIterator["World"]:
+    async def client(self, *_: object) -> AsyncIterator[World]:
         yield self
 
     @asynccontextmanager

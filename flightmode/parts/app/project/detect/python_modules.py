@@ -40,7 +40,7 @@ class ProjectModule:
                 except SyntaxError as wrong:
                     at = min(wrong.lineno or 1, len(lines)) - 1
                     lines[at] = _stub_unparsable_line(lines[at])
-                except (RecursionError, MemoryError):
+                except RecursionError, MemoryError:
                     break
         return ast.Module([], [])
 

@@ -65,7 +65,7 @@ def _list_declared(project: ProjectFiles) -> frozenset[str]:
     """Return what pyproject.toml asks for on every platform.  One that is not installed may be malformed."""
     try:
         declared = requirements.read_dependencies(project)
-    except (ProjectUnfit, TypeError):
+    except ProjectUnfit, TypeError:
         return frozenset()
     return frozenset(canonicalize_name(each.name) for each in declared if each.marker is None)
 

@@ -199,7 +199,7 @@ def test_a_reader_that_never_ends_does_not_let_the_wal_grow(path: Path) -> None:
             assert writer._db is not None
             writer._db.execute("PRAGMA busy_timeout = 0")
             with pytest.raises(RecordUnwritable, match="keeps a transaction open"):
-                list(map(writer.write, [flood] * 3, [T0] * 3))
+                list(map(writer.write, [flood] * 3, [T0] * 3, strict=True))
         writer.write(RecordBatch([ClusterSample(T0)]), T0)
 
 
