@@ -47,18 +47,12 @@ install_packages() { # install_packages PACKAGE…
 
 # ------------------------------------------------------------------ what verbs need
 
-PYTHON=$(PATH=${PATH#"$VENV/bin:"} python3.14 -c 'import sys; print(sys.executable)' 2>/dev/null || true)
+PYTHON_VERSION=$(<"$ROOT/.python-version")
 
-python_works() {
-    "$PYTHON" -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 14))' 2>/dev/null
-}
-
-venv_fits() { [ "$VENV/bin/python" -ef "$PYTHON" ] && [ -x "$VENV/bin/pip" ]; }
+venv_fits() { [ -x "$VENV/bin/python$PYTHON_VERSION" ] && [ -x "$VENV/bin/pip" ]; }
 
 # missing_* print the Debian packages that a need lacks, one a line.
-missing_python() {
-    venv_fits || python_works || printf '%s\n' python3 python3-venv ca-certificates
-}
+missing_python() { [ -e /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates; }
 
 missing_product() {
     [ -x "$PG_BIN/postgres" ] || echo postgresql-15
@@ -138,11 +132,6 @@ missing_hosts() {
     command -v qemu-system-x86_64 >/dev/null || echo qemu-system-x86
 }
 
-missing_cargo() {
-    missing_compiler
-    cargo_works || printf '%s\n' cargo-web rustc-web
-}
-
 need() { # need WHAT…: one visit to apt for all that is missing
     local missing
     missing=$(for what in "$@"; do "missing_$what"; done)
@@ -187,9 +176,17 @@ need_unpacked() { # need_unpacked PACKAGE [LIBRARY…]
 need_venv() {
     if venv_fits; then return; fi
     need python
-    python_works || die "$PYTHON is older than 3.11" "use Debian 12 or newer"
-    step "make the virtual environment .venv with $PYTHON" "rm -rf .venv and try again" \
-        as_owner "$PYTHON" -m venv --clear "$VENV"
+    local python
+    # The real path, because tests run it as other users, who can't follow a link through a home directory.
+    local print_path='import ensurepip, os, sys; print(os.path.realpath(sys.executable))'
+    if ! python=$(cd "$ROOT" && as_owner "python$PYTHON_VERSION" -c "$print_path" 2>/dev/null); then
+        command -v micromamba >/dev/null || die "this needs python$PYTHON_VERSION on the PATH, with its venv module" \
+            "uv python install $PYTHON_VERSION; or install micromamba, and ./dev gets it from conda-forge"
+        need_conda "python=$PYTHON_VERSION"
+        python=/var/cache/flightmode-programs/python-$PYTHON_VERSION/bin/python3
+    fi
+    step "make the virtual environment .venv with $python" "rm -rf .venv and try again" \
+        as_owner "$python" -m venv --clear "$VENV"
 }
 
 need_python() { need_packages packages; }
@@ -201,7 +198,7 @@ need_packages() { # need_packages packages|dependencies: all that are pinned, or
     want=$(cat "$ROOT/pyproject.toml" "$pins" | sha256sum)
     if grep -qsxF "$want" "$STAMPS/packages" "$STAMPS/$1"; then return; fi
     if [ "$1" = dependencies ]; then
-        listed=$("$PYTHON" -c 'import sys, tomllib; toml = tomllib.load(sys.stdin.buffer)
+        listed=$("$VENV/bin/python" -c 'import sys, tomllib; toml = tomllib.load(sys.stdin.buffer)
 print(*toml["build-system"]["requires"], *toml["project"]["dependencies"], sep="\n")' <"$ROOT/pyproject.toml")
         mapfile -t which <<<"$listed"
         which+=(--constraint "$pins")
@@ -217,17 +214,13 @@ put_stamp() { # put_stamp NAME TEXT
     as_owner tee "$STAMPS/$1" <<<"$2" >/dev/null
 }
 
-cargo_works() {
-    local want have
-    want=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' "$ROOT/Cargo.toml")
-    have=$(as_owner cargo --version 2>/dev/null | cut -d' ' -f2) || return 1
-    [ -n "$have" ] && printf '%s\n' "${want:-1.75}" "$have" | sort -V -C
-}
-
 need_cargo() {
-    need cargo
-    cargo_works || die "cargo is older than Cargo.toml asks for" \
-        "install a newer Rust, or take the old one off the PATH"
+    local want have
+    need compiler
+    want=$(sed -n 's/^rust-version *= *"\([0-9.]*\)".*/\1/p' "$ROOT/Cargo.toml")
+    have=$(as_owner cargo --version 2>/dev/null | cut -d' ' -f2) || true
+    printf '%s\n' "$want" "${have:-0}" | sort -V -C || die "this needs Rust $want or newer, and found ${have:-none}" \
+        "install rustup (https://rustup.rs), and type: rustup update stable && rustup default stable"
 }
 
 build_wanted() {
@@ -266,7 +259,6 @@ need_installed() { # need_installed DEBIAN PYTHON [PROFILE]
         need_programs "$1" "$2"
         return
     fi
-    need python cargo
     need_cargo
     need_venv
     [ -d "$ROOT/target" ] || say "the first build compiles everything, for some minutes"
@@ -290,7 +282,7 @@ need_all() { need_installed servers packages "${1:-}"; } # need_all [PROFILE]
 # The proxy with nothing around it, which tests put between real clients and servers.  It does what
 # the shipped one does, is built in a fraction of the time, and stops at a number that overflows.
 need_bare_proxy() {
-    need cargo
+    need_cargo
     # Of all packages, as `cargo test` chooses them: fewer would have other features, and be built anew.
     step "build the proxy that tests use" "cargo build --examples" \
         as_owner cargo build --manifest-path "$ROOT/Cargo.toml" --locked --quiet --examples

@@ -21,7 +21,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: debian:12
+      # Debian 12 with Rust. ./dev gets Python from conda-forge.
+      image: rust:1.100-bookworm
       # The tests make namespaces and mounts, and wait until killed processes are gone.
       options: --privileged --init --shm-size 1g
     steps:
@@ -56,7 +57,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: debian:12
+      # Debian 12 with Rust. ./dev gets Python from conda-forge.
+      image: rust:1.100-bookworm
       # The tests make namespaces and mounts, and wait until killed processes are gone.
       options: --privileged --init --shm-size 1g
     steps:

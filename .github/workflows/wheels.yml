@@ -14,7 +14,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: debian:12
+      # Debian 12 with Rust. ./dev gets Python from conda-forge.
+      image: rust:1.100-bookworm
       options: --init --shm-size 1g
     steps:
       - name: Install what the next two steps need

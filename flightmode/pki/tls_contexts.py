@@ -31,11 +31,12 @@ def fast_server_context(directory: Path) -> ssl.SSLContext:
 def substitute_server_context(directory: Path, certificate: str) -> ssl.SSLContext:
     """Like `fast_server_context`, with another PEM certificate for the node's key.  Raises OSError."""
     context = _new_context(ssl.PROTOCOL_TLS_SERVER, directory)
-    # `ssl` reads a certificate only from a file, and this one needs no room on a disk.
-    with open(os.memfd_create("certificate"), "w") as file:
-        file.write(certificate)
-        file.flush()
-        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", directory / "node.key")
+    # `ssl` reads a certificate only from a path, and a pipe needs no room on a disk.
+    read_end, write_end = os.pipe()
+    with open(read_end, "rb"):
+        with open(write_end, "w") as pipe:
+            pipe.write(certificate)
+        context.load_cert_chain(f"/proc/self/fd/{read_end}", directory / "node.key")
     return _admit_clients(context, directory, client_required=False)
 
 

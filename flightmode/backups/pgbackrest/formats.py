@@ -7,12 +7,12 @@ So a copy only has to encrypt the manifest again.
 The functions for pgBackRest's files raise ArchiveError for one that is damaged, or has an unknown format.
 """
 
-import ctypes
 import hashlib
 import json
 import re
 import secrets
 from collections.abc import Iterable, Mapping
+from compression import zstd
 from dataclasses import asdict, dataclass
 from typing import IO, Final
 
@@ -177,14 +177,14 @@ def stored_segment_path(name: str, checksum: str) -> str:
 
 
 def decompress_segment(compressed: bytes, size: int, checksum: str) -> bytes:
-    """Decompress a WAL segment of `size` bytes, and verify it.  This uses libzstd, which pgBackRest needs too."""
-    segment = ctypes.create_string_buffer(size)
-    decompress = ctypes.CDLL("libzstd.so.1").ZSTD_decompress
-    decompress.restype = ctypes.c_size_t
-    length = decompress(segment, ctypes.c_size_t(size), compressed, ctypes.c_size_t(len(compressed)))
-    if length != size or hashlib.sha1(segment).hexdigest() != checksum:
+    """Decompress a WAL segment of `size` bytes, and verify it."""
+    try:
+        segment = zstd.ZstdDecompressor().decompress(compressed, max_length=size)
+    except zstd.ZstdError as error:
+        raise ArchiveError(f"a stored segment is damaged: {error}") from error
+    if len(segment) != size or hashlib.sha1(segment).hexdigest() != checksum:
         raise ArchiveError("a stored segment does not match its checksum")
-    return segment.raw
+    return segment
 
 
 # Lineage records.  Each holds the whole lineage as one line of JSON, after a line with its checksum.

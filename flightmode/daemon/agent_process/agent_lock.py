@@ -15,12 +15,13 @@ and a waiting one continues if the one before it crashes.
 import asyncio
 import fcntl
 import os
-import signal
 import struct
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
+
+import psutil
 
 FILE: Final = "agent.lock"
 _TURN, _STANDS_IN = 0, 1
@@ -79,14 +80,11 @@ class AgentLock:
         pid = self._holder_pid(_STANDS_IN)
         if pid is None:
             return
-        with suppress(ProcessLookupError):
-            process = os.pidfd_open(pid)
-            try:
-                # The pid may have been reused, so check again that it holds the lock.
-                if self._holder_pid(_STANDS_IN) == pid:
-                    signal.pidfd_send_signal(process, signal.SIGTERM)
-            finally:
-                os.close(process)
+        with suppress(psutil.NoSuchProcess):
+            process = psutil.Process(pid)
+            # The pid may have been reused, so check again that it holds the lock.  psutil notices a later reuse.
+            if self._holder_pid(_STANDS_IN) == pid:
+                process.terminate()
 
     def _try_lock_byte(self, byte: int) -> bool:
         try:

@@ -7,6 +7,7 @@ is only in that data.
 import ctypes
 import struct
 from collections.abc import Callable
+from compression import zstd
 from dataclasses import dataclass
 from typing import Final
 
@@ -105,15 +106,13 @@ def _restore_page_image(image: bytes, hole_at: int, how: int) -> bytes:
     """Undo `wal_compression`, and put back the page's free space."""
     if how & _PGLZ:
         image = _decompress_pglz(image)
-    elif how & (_LZ4 | _ZSTD):
-        # PostgreSQL's packages depend on both libraries.
-        into, size = ctypes.create_string_buffer(PAGE), ctypes.c_size_t
-        if how & _LZ4:
-            length = ctypes.CDLL("liblz4.so.1").LZ4_decompress_safe(image, into, len(image), PAGE)
-        else:
-            zstd = ctypes.CDLL("libzstd.so.1")
-            length = zstd.ZSTD_decompress(into, size(PAGE), image, size(len(image)))
-        image = into.raw[:length]
+    elif how & _ZSTD:
+        image = zstd.decompress(image)
+    elif how & _LZ4:
+        # PostgreSQL's packages depend on this library.
+        page = ctypes.create_string_buffer(PAGE)
+        length = ctypes.CDLL("liblz4.so.1").LZ4_decompress_safe(image, page, len(image), PAGE)
+        image = page.raw[:length]
     return image[:hole_at] + bytes(PAGE - len(image)) + image[hole_at:]
 
 

@@ -9,6 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 
+def _offer_in_pipe(text: str) -> str:
+    """Return a path from which the text can be read once.  So a private key never reaches a disk."""
+    read_end, write_end = os.pipe()
+    with open(write_end, "w") as pipe:
+        print(text, file=pipe)
+    return f"/proc/self/fd/{read_end}"
+
+
 def try_login(probe: dict[str, Any]) -> str:
     """Return the first line of the answer, or why there is none."""
     try:
@@ -20,9 +28,7 @@ def try_login(probe: dict[str, Any]) -> str:
             context = ssl.create_default_context(cadata=probe["trusted"])
             context.check_hostname = False
             if probe["identity"]:
-                with open(os.memfd_create("identity"), "w") as file:
-                    print(probe["identity"], file=file, flush=True)
-                    context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+                context.load_cert_chain(_offer_in_pipe(probe["identity"]), _offer_in_pipe(probe["identity"]))
             link = context.wrap_socket(link)
         link.sendall(probe["request"].encode())
         link.settimeout(probe["within_s"])
