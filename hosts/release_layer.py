@@ -14,7 +14,6 @@ from pathlib import Path
 
 from flightmode.model.hosts.host_process_releases import RELEASES
 from flightmode.provision.desired.desired_state import HostRole
-from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.install import unpack_command
 from flightmode.provision.release.wheels import build_release
@@ -41,7 +40,7 @@ def release_layer(installed: Installation, image: Path) -> Path:
 def _install(image: Path, layer: Path) -> None:
     release = build_release()
     version = (image / "etc/debian_version").read_text().partition(".")[0]
-    kind = HostPlatform(version, platform.machine(), SYSTEMS[version].python)
+    kind = HostPlatform(version, platform.machine())
     with tempfile.TemporaryDirectory(dir=layer.parent) as scratch:
         root, upper, work = (Path(scratch) / name for name in ("root", "upper", "work"))
         for each in (root, upper, work):

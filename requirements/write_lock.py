@@ -10,27 +10,28 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import cache
+from itertools import product
 from pathlib import Path
 from urllib.parse import unquote
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 from packaging.utils import parse_wheel_filename
 
+from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import KINDS, HostPlatform
 from flightmode.provision.release.download_dependency_wheels import list_platform_tags
-from flightmode.provision.release.package_lock import LOCK, LockedPackage
+from flightmode.provision.release.package_lock import LOCK, PYTHON, LockedPackage
 
 ROOT = Path(__file__).parents[1]
 CONSTRAINTS = ROOT / "requirements" / "constraints.txt"
 HEADER = "# The only wheels that hosts get, with their SHA-256.  Made by `./dev lock`.\n"
-HOST_PYTHONS = tuple(sorted({kind.python for kind in KINDS}))
+SYSTEM_PYTHONS = tuple(sorted({system.python for system in SYSTEMS.values()}))
 INSTALLERS = {
-    "poetry": ("poetry>=2,<3", HOST_PYTHONS),
+    "poetry": ("poetry>=2,<3", SYSTEM_PYTHONS),
     # With the newest of its own dependencies, PDM can fail at its start.
-    "pdm": ("pdm[locked]>=2.26,<3", ("3.9", "3.10", *HOST_PYTHONS)),
-    "pipenv": ("pipenv>=2024", ("3.8", "3.9", "3.10", *HOST_PYTHONS, "3.14")),
+    "pdm": ("pdm[locked]>=2.26,<3", ("3.9", "3.10", *SYSTEM_PYTHONS)),
+    "pipenv": ("pipenv>=2024", ("3.8", "3.9", "3.10", *SYSTEM_PYTHONS)),
     # Newer ones lack `pkg_resources`.
     "setuptools": ("setuptools<81", ("3.8", "3.9", "3.10", "3.11", "3.12")),
 }
@@ -38,41 +39,36 @@ INSTALLERS = {
 
 
 def list_requirements() -> list[str]:
-    """Return what Flightmode needs on a host.  Each virtual environment there has Debian's pip."""
+    """Return what Flightmode needs on a host.  Its Python brings pip."""
     listed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     return [each for each in listed if not each.startswith("pip>") and "sys_platform == 'darwin'" not in each]
 
 
 @cache
-def list_tags(kind: HostPlatform) -> frozenset[Tag]:
+def list_tags(kind: HostPlatform, python: str) -> frozenset[Tag]:
     """Return the tags of the wheels that such a host can use."""
-    version, platforms = tuple(map(int, kind.python.split("."))), list_platform_tags(kind)
-    own = f"cp{kind.python.replace('.', '')}"
+    version, platforms = tuple(map(int, python.split("."))), list_platform_tags(kind)
+    own = f"cp{python.replace('.', '')}"
     return frozenset((*cpython_tags(version, [own], platforms), *compatible_tags(version, own, platforms)))
 
 
-def can_use(kind: HostPlatform, wheel: str) -> bool:
+def can_use(kind: HostPlatform, python: str, wheel: str) -> bool:
     """Whether such a host can use the wheel of this file name."""
-    return not list_tags(kind).isdisjoint(parse_wheel_filename(wheel)[3])
-
-
-def list_kinds(pythons: Sequence[str]) -> set[HostPlatform]:
-    """Return each supported host with each of these Pythons."""
-    return {replace(kind, python=python) for kind in KINDS for python in pythons}
+    return not list_tags(kind, python).isdisjoint(parse_wheel_filename(wheel)[3])
 
 
 def resolve_packages(requirements: Sequence[str], pythons: Sequence[str], *options: str) -> Iterator[LockedPackage]:
     """Yield each package that some supported host needs for these requirements."""
     argv = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--system-certs"]
     argv += ["--universal", "--python-version", pythons[0], "--format", "pylock.toml", *options]
-    kinds = list_kinds(pythons)
+    targets = list(product(KINDS, pythons))
     said = subprocess.check_output(argv, input="\n".join(requirements), text=True)
     for each in tomllib.loads(said)["packages"]:
         offered = {unquote(w["url"].rpartition("/")[2]): w["hashes"] for w in each["wheels"]}
-        usable = (name for name in sorted(offered) if any(can_use(kind, name) for kind in kinds))
+        usable = (name for name in sorted(offered) if any(can_use(*target, name) for target in targets))
         wheels = {name: offered[name]["sha256"] for name in usable}
         package = LockedPackage(each["name"], each["version"], wheels, each.get("marker", ""))
-        if any(map(package.is_needed_on, kinds)):
+        if any(package.is_needed_on(*target) for target in targets):
             yield package
 
 
@@ -88,7 +84,7 @@ if __name__ == "__main__":
     entries = [
         render_package(table, package)
         for table, wanted in (("dependencies", list_requirements()), ("tools", ["uv"]))
-        for package in resolve_packages(wanted, HOST_PYTHONS, f"--constraints={CONSTRAINTS}")
+        for package in resolve_packages(wanted, [PYTHON], f"--constraints={CONSTRAINTS}")
     ]
     entries += [
         render_package(f"installers.{name}", package)

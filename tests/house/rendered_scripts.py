@@ -153,7 +153,7 @@ def _render_adoption() -> Iterator[str]:
 
 
 def _render_release() -> Iterator[str]:
-    builder = compile_on_host.BuildHost("ams", HostPlatform("12", "x86_64", "3.11"), 2, 400, 0, 10_000)
+    builder = compile_on_host.BuildHost("ams", HostPlatform("12", "x86_64"), 2, 400, 0, 10_000)
     yield compile_on_host.LOOK
     yield compile_on_host._render_build_script(builder, "release")
     yield compile_on_host._start_build_command(builder, "/var/cache/build", "build.service")

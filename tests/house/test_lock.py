@@ -1,14 +1,15 @@
 """The lock of what hosts get has the tested versions, for every supported host."""
 
 import re
+from itertools import product
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from flightmode.provision.release.binaries_and_platforms import KINDS
-from flightmode.provision.release.package_lock import LOCK, read_own_lock
-from requirements.write_lock import CONSTRAINTS, INSTALLERS, ROOT, can_use, list_kinds, list_requirements
+from flightmode.provision.release.package_lock import LOCK, PYTHON, read_own_lock
+from requirements.write_lock import CONSTRAINTS, INSTALLERS, ROOT, can_use, list_requirements
 
 PACKAGES = (*read_own_lock().dependencies, *read_own_lock().tools)
 REMEDY = "run ./dev lock"
@@ -31,7 +32,7 @@ def test_each_supported_host_has_a_wheel_of_each_package_that_it_needs() -> None
         (each.name, kind)
         for kind in KINDS
         for each in PACKAGES
-        if each.is_needed_on(kind) and not any(can_use(kind, name) for name in each.wheels)
+        if each.is_needed_on(kind) and not any(can_use(kind, PYTHON, name) for name in each.wheels)
     ]
     assert lacking == []
 
@@ -39,11 +40,11 @@ def test_each_supported_host_has_a_wheel_of_each_package_that_it_needs() -> None
 @pytest.mark.slow
 def test_each_installer_is_locked_for_each_python_that_runs_it() -> None:
     for tool, (wanted, pythons) in INSTALLERS.items():
-        for kind in list_kinds(pythons):
-            packages = [each for each in read_own_lock().installers[tool] if each.is_needed_on(kind)]
+        for kind, python in product(KINDS, pythons):
+            packages = [each for each in read_own_lock().installers[tool] if each.is_needed_on(kind, python)]
             (version,) = (each.version for each in packages if each.name == tool)
             assert version in Requirement(wanted).specifier, REMEDY
-            assert [e.name for e in packages if not any(can_use(kind, n) for n in e.wheels)] == []
+            assert [e.name for e in packages if not any(can_use(kind, python, n) for n in e.wheels)] == []
 
 
 def test_the_lock_has_hashes_and_no_address() -> None:

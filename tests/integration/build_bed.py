@@ -217,8 +217,8 @@ def place_uv(machine: Scratch) -> None:
 
 def list_pins(tool: str) -> list[str]:
     """Return the locked versions that this installer has on Debian 12."""
-    kind = HostPlatform("12", "x86_64", "3.11")
-    return [f"{e.name}=={e.version}" for e in read_own_lock().installers[tool] if e.is_needed_on(kind)]
+    kind = HostPlatform("12", "x86_64")
+    return [f"{e.name}=={e.version}" for e in read_own_lock().installers[tool] if e.is_needed_on(kind, "3.11")]
 
 
 def fetch_tool_wheels() -> Path:

@@ -26,8 +26,6 @@ class HostPlatform:
     """A key of `SYSTEMS`."""
     machine: str
     """As `uname -m` prints it."""
-    python: str
-    """Like `3.11`."""
 
     def __str__(self) -> str:
         return f"{SYSTEMS[self.version]} on {self.machine}"
@@ -41,18 +39,13 @@ class HostPlatform:
         return self in KINDS
 
 
-KINDS = tuple(
-    HostPlatform(version, machine, python)
-    for version in SYSTEMS
-    for machine in _PROCESSORS
-    for python in sorted({each.python for each in SYSTEMS.values()})
-)
-"""All that are supported.  A host's `python3` may be that of another supported system."""
+KINDS = tuple(HostPlatform(version, machine) for version in SYSTEMS for machine in _PROCESSORS)
+"""All that are supported."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Binaries:
-    """The proxy's extension module, the fence and `flightmode-wal`.  They serve every Python from 3.11 on."""
+    """The proxy's extension module, the fence and `flightmode-wal`."""
 
     extension: bytes
     fence: bytes

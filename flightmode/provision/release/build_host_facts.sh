@@ -2,7 +2,6 @@
 . /etc/os-release
 echo "version $VERSION_ID"
 echo "machine $(uname -m)"
-python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
 echo "cores $(nproc)"
 awk '/^MemAvailable:/ { print $1, int($2 / 1024) }' /proc/meminfo
 ## The swap file of an earlier build is about to go.

@@ -102,15 +102,12 @@ async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
     answer = await remote.run(LOOK)
     said = {key: value for key, _, value in (x.partition(" ") for x in answer.out.splitlines())}
     try:
-        # A bare host has no Python yet, and will get its distribution's.
-        python = said.get("python") or SYSTEMS[said["version"]].python
-        kind = HostPlatform(said["version"], said["machine"], python)
+        kind = HostPlatform(said["version"], said["machine"])
         amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
     except KeyError, ValueError:
         kind = None
     if kind is None or not kind.is_supported:
-        text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64"
-        text += ", with its own Python)"
+        text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64)"
         raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
     cores, memory_mb, swap_mb, disk_mb = amounts
     is_primary, compiles = "primary" in said, "compiles" in said

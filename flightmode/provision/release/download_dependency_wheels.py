@@ -1,4 +1,4 @@
-"""Downloads the locked wheels of Flightmode's dependencies, for a host's platform and Python.
+"""Downloads the locked wheels of Flightmode's dependencies, for a host's platform.
 
 The versions that are installed on this machine play no part.  No code of a wheel runs here.
 """
@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 from flightmode.errors import StepFailed, WheelRefused
 from flightmode.process.python_module import module_argv
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
-from flightmode.provision.release.package_lock import LockedPackage
+from flightmode.provision.release.package_lock import PYTHON, LockedPackage
 from flightmode.provision.release.read_installed_source import Files
 
 _OLDEST_GLIBC = 5
@@ -56,8 +56,8 @@ def _run_pip_download(listed: Path, kind: HostPlatform) -> None:
     argv = [*module_argv("pip"), "download", "--quiet", "--disable-pip-version-check"]
     argv += ["--no-deps", "--only-binary=:all:", "--dest", str(listed.parent)]
     argv += ["--require-hashes", "--requirement", str(listed)]
-    argv += ["--implementation", "cp", "--python-version", kind.python]
-    for abi in (f"cp{kind.python.replace('.', '')}", "abi3", "none"):
+    argv += ["--implementation", "cp", "--python-version", PYTHON]
+    for abi in (f"cp{PYTHON.replace('.', '')}", "abi3", "none"):
         argv += ["--abi", abi]
     for tag in list_platform_tags(kind):
         argv += ["--platform", tag]
@@ -68,7 +68,7 @@ def _run_pip_download(listed: Path, kind: HostPlatform) -> None:
         raise _hash_mismatch_error(kind, ", ".join(names))
     if done.returncode != 0:
         raise StepFailed(
-            f"could not download the Python packages for {kind} with Python {kind.python}. Does "
+            f"could not download the Python packages for {kind}. Does "
             f"this machine reach its package index? pip says:\n{done.stderr.strip()[-_TAIL:]}"
         )
 

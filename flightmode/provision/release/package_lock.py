@@ -13,6 +13,8 @@ from flightmode.provision.release.binaries_and_platforms import HostPlatform
 
 LOCK: Final = "provision/release/lock.toml"
 """Its path in the package.  `./dev lock` writes it."""
+PYTHON: Final = "3.14"
+"""The Python that runs Flightmode on hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +28,9 @@ class LockedPackage:
     marker: str = ""
     """The hosts that need it, as an environment marker of PEP 508.  Empty means all."""
 
-    def is_needed_on(self, kind: HostPlatform) -> bool:
+    def is_needed_on(self, kind: HostPlatform, python: str = PYTHON) -> bool:
         """Whether such a host needs it.  pip would evaluate the marker for this machine."""
-        return not self.marker or Marker(self.marker).evaluate(marker_environment(kind))
+        return not self.marker or Marker(self.marker).evaluate(marker_environment(kind, python))
 
     def render_requirement(self, *, has_marker: bool = False) -> str:
         """Return a line of a requirements file, with which pip accepts only these wheels."""
@@ -68,16 +70,16 @@ def read_own_lock() -> PackageLock:
     return parse_lock(files("flightmode").joinpath(LOCK).read_text(encoding="utf-8"))
 
 
-def marker_environment(kind: HostPlatform) -> dict[str, str]:
+def marker_environment(kind: HostPlatform, python: str) -> dict[str, str]:
     """Return the host's values for environment markers."""
     return {
         "implementation_name": "cpython",
-        "implementation_version": f"{kind.python}.0",
+        "implementation_version": f"{python}.0",
         "os_name": "posix",
         "platform_machine": kind.machine,
         "platform_python_implementation": "CPython",
         "platform_system": "Linux",
-        "python_full_version": f"{kind.python}.0",
-        "python_version": kind.python,
+        "python_full_version": f"{python}.0",
+        "python_version": python,
         "sys_platform": "linux",
     }

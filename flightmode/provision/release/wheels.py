@@ -79,7 +79,7 @@ class FlightmodeRelease:
         """
         lock = self.source.package[f"flightmode/{LOCK}"]
         packages = [each for each in parse_lock(lock.decode()).dependencies if each.is_needed_on(kind)]
-        name = f"locked-{hash_files({LOCK: lock})}-{_platform_label(kind.version, kind.machine)}-{kind.python}"
+        name = f"locked-{hash_files({LOCK: lock})}-{_platform_label(kind.version, kind.machine)}"
         wheels: Files = untar(cache.load_or_create_archive(name, lambda: tar(download_wheels(packages, kind))))
         if list_lock_mismatches(packages, wheels):
             wheels = download_wheels(packages, kind)

@@ -7,8 +7,8 @@ from flightmode.provision.release.binaries_and_platforms import Binaries, HostPl
 from flightmode.provision.release.package_lock import LOCK
 from flightmode.provision.release.read_installed_source import ReleaseSource
 
-INTEL, ARM = HostPlatform("12", "x86_64", "3.11"), HostPlatform("12", "aarch64", "3.11")
-TRIXIE = HostPlatform("13", "x86_64", "3.13")
+INTEL, ARM = HostPlatform("12", "x86_64"), HostPlatform("12", "aarch64")
+TRIXIE = HostPlatform("13", "x86_64")
 _LOADERS = {62: "/lib64/ld-linux-x86-64.so.2", 183: "/lib/ld-linux-aarch64.so.1"}
 
 

@@ -40,9 +40,9 @@ def lock_release(*packages: LockedPackage) -> FlightmodeRelease:
 
 @pytest.mark.slow
 def test_each_host_gets_the_locked_version_for_its_own_platform(index: Path) -> None:
-    for_arm = "fast-1-cp311-cp311-manylinux2014_aarch64"
+    for_arm = "fast-1-cp314-cp314-manylinux2014_aarch64"
     for_trixie = "fast-1-cp311-abi3-manylinux_2_39_x86_64"
-    old = replace(publish(index, PURE), marker='python_version < "3.13"')
+    old = replace(publish(index, PURE), marker='platform_machine == "aarch64"')
     release = lock_release(publish(index, for_arm, for_trixie), old)
     wheel(index, "fast-2-py3-none-any")
     assert release.dependencies_for(ARM).keys() == {f"{for_arm}.whl", f"{PURE}.whl"}
