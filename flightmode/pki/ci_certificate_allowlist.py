@@ -11,9 +11,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FileMissing, shell_quote
+from flightmode.errors import FileMissing
 from flightmode.pki.private_files import read_private_text
 from flightmode.pki.revoked_serials import REVOKED, read_shipped_serials
+from flightmode.shell_template import sh
 
 CI_CERTIFICATES: Final = "ci-certificates"
 CI_PREFIX: Final = "ci/"
@@ -45,7 +46,7 @@ def read_ci_certificates(secrets_dir: Path) -> dict[str, CiCertificate]:
         }
     except ValueError, TypeError, KeyError, AttributeError:
         text = f"{path} is damaged: restore it from a copy, like that among a database node's secrets"
-        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise FileMissing(text, hint=sh(t"sensible-editor {path}")) from None
 
 
 def read_unrevoked_ci_certificates(secrets_dir: Path) -> dict[str, CiCertificate]:

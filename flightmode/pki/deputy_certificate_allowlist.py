@@ -9,8 +9,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FileMissing, shell_quote
+from flightmode.errors import FileMissing
 from flightmode.pki.private_files import make_private_directory, read_private_text, write_private
+from flightmode.shell_template import sh
 
 ADMISSIONS: Final = "admissions"
 
@@ -40,7 +41,7 @@ def read_admissions(secrets_dir: Path) -> dict[str, DeputyAdmission]:
         }
     except ValueError, TypeError, KeyError, AttributeError:
         text = f"{path} is damaged: restore it from a copy, like that among a node's secrets"
-        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise FileMissing(text, hint=sh(t"sensible-editor {path}")) from None
 
 
 def write_admissions(secrets_dir: Path, admissions: Mapping[str, DeputyAdmission]) -> None:

@@ -7,9 +7,10 @@ import os
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import DirectoryUnwritable, shell_quote
+from flightmode.errors import DirectoryUnwritable
 from flightmode.pki.private_files import write_private, write_public
 from flightmode.process import durable_write
+from flightmode.shell_template import sh
 
 _WAITING: Final = ".{}.next-crt"
 _FOLDERS: Final = ("ca", "ca/apps", "operator", "*/*/tls")
@@ -53,4 +54,4 @@ def _finish_key_pair(waiting: Path) -> None:
         except OSError as wrong:
             if not is_key_pair(key, certificate):
                 text = f"an interrupted command left {certificate} outdated, and it can't be replaced: {wrong.strerror}"
-                raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(waiting.parent)}") from None
+                raise DirectoryUnwritable(text, hint=sh(t"ls -ld {waiting.parent}")) from None

@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.changes_made import note_change
-from flightmode.errors import FileMissing, FileUnsafe, shell_quote
+from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.process import durable_write
+from flightmode.shell_template import sh
 
 APPS: Final = "apps.crt"
 """The file beside `ca.crt` with the applications' CA, which etcd doesn't trust."""
@@ -54,7 +55,7 @@ def read_private_text(path: Path) -> str:
         return decode_text_file(path.read_bytes()).strip()
     except ValueError as wrong:
         text = f"{path} can't be read: {wrong}"
-        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise FileMissing(text, hint=sh(t"sensible-editor {path}")) from None
 
 
 def check_private(path: Path) -> None:
@@ -67,10 +68,10 @@ def check_private(path: Path) -> None:
     if stat.S_IMODE(status.st_mode) & 0o077:
         mode = f"{stat.S_IMODE(status.st_mode):04o}"
         text = f"{path} can be read by others (mode {mode})"
-        raise FileUnsafe(text, hint=f"chmod 600 {shell_quote(path)}")
+        raise FileUnsafe(text, hint=sh(t"chmod 600 {path}"))
     if os.geteuid() != 0 and status.st_uid not in (0, os.geteuid()):
         text = f"{path} belongs to another user (user id {status.st_uid})"
-        raise FileUnsafe(text, hint=f"chown {os.geteuid()} {shell_quote(path)}")
+        raise FileUnsafe(text, hint=sh(t"chown {os.geteuid()} {path}"))
 
 
 def check_readable(path: Path) -> None:
@@ -85,4 +86,4 @@ def _stat_readable_file(path: Path) -> os.stat_result:
     except FileNotFoundError:
         raise FileMissing(f"{path} does not exist") from None
     except OSError as wrong:
-        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=f"ls -l {shell_quote(path)}") from None
+        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=sh(t"ls -l {path}")) from None

@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FileMissing, shell_quote
+from flightmode.errors import FileMissing
+from flightmode.shell_template import sh
 
 REVOKED: Final = "revoked-certificates"
 
@@ -21,7 +22,7 @@ def read_serials(path: Path) -> set[int]:
         return set()
     except ValueError:
         text = f"{path} is damaged: each line must be a serial number in hexadecimal"
-        raise FileMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise FileMissing(text, hint=sh(t"sensible-editor {path}")) from None
 
 
 def read_shipped_serials(path: Path) -> set[int]:
