@@ -128,7 +128,7 @@ class SimDirectories:
         self._reach(UpgradeStage.SWITCHED)
         await self._takes("", 0.02)
 
-    async def recreate_slots_and_origins(self) -> None:
+    async def recreate_slots(self) -> None:
         await self._takes("carry_over", 0.05)
 
     async def roll_back(self) -> None:

@@ -70,7 +70,7 @@ class MajorSteps:
             UpgradeStepKind.PREPARE: lambda: port.prepare(action.major),
             UpgradeStepKind.UPGRADE: port.upgrade,
             UpgradeStepKind.SWITCH: port.switch_data_dir,
-            UpgradeStepKind.CARRY_OVER: port.recreate_slots_and_origins,
+            UpgradeStepKind.CARRY_OVER: port.recreate_slots,
             UpgradeStepKind.BUILD_STANDBY: lambda: port.build_standby(action.source),
             UpgradeStepKind.GO_BACK: port.roll_back,
             UpgradeStepKind.FINISH: port.finish,

@@ -50,6 +50,7 @@ Reading order
   second_storage.py    the second storage
   previous_major.py    completes the old stanza after a major upgrade, and deletes it in the end
   user_wal_archive.py  completes a user's own `archive_command` archive after a failover
+  unmarked_forced_failovers.py  completes the lineage of a repository that version 0.1.0 wrote
   rules/               the decisions, as pure functions; start with lineage.py and restore_plan.py
   pgbackrest/          the implementation of port.py
 

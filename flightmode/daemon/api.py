@@ -33,7 +33,6 @@ from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.connection_admission import ConnectionGate
 from flightmode.api.server.https import ApiServer
 from flightmode.api.state.agent_snapshot import AgentStateMirror, ApiSetup, encode_frame, read_frame
-from flightmode.api.state.duty_report_cache import poll_origins_report
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.service_proof_cache import poll_service_proofs
 from flightmode.api.state.traffic_report_inbox import ReportInbox
@@ -42,7 +41,6 @@ from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.config.derived.derive_entry_site import entry_machines, normalize_domain, site_of
 from flightmode.config.derived.derived_values import api_url, contacts_of, list_database_nodes
 from flightmode.config.derived.detect_shared_proxy_user import describe_shared_user
-from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.archived_decisions import ArchivedDecisions
 from flightmode.daemon.factories import build_key_reader, open_store, postgres_config
 from flightmode.daemon.startup.json_logging import configure_json_logging
@@ -132,8 +130,6 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         tasks = [start_lasting_task(partial(_send_roster_to_agent, writer, serving, inbox, setup.beat_s))]
         tasks.append(start_lasting_task(partial(poll_proxy_reports, inbox, peers, to_peers)))
         tasks += [start_lasting_task(run) for part in api.parts for run in part.tasks]
-        if expected.uses_origins:
-            tasks.append(start_lasting_task(partial(poll_origins_report, inbox, store, name)))
         tasks.append(start_lasting_task(partial(poll_service_proofs, inbox, store, name)))
         try:
             while True:
@@ -224,7 +220,6 @@ def expected_reporters(config: Config, provisioned_s: float | None = None) -> Ex
             for name, host in hosts.items()
             if site and is_covered_by_certificate(normalize_domain(host), site.domains)
         ),
-        uses_origins=needs_replication_origins(config),
         uses_server_library=config.proxy.server_library,
         app_machines=() if provisioned_s is None else app_machines(config),
         workers=tuple(config.app.workers),

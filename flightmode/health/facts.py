@@ -13,7 +13,6 @@ from flightmode.model.cluster.member import ClusterNode, MemberRecord, NodeKind,
 from flightmode.model.cluster.policy import Policy
 from flightmode.model.cluster.view import StoreView
 from flightmode.model.monitoring.external_service_probes import NodeProofs
-from flightmode.model.postgres.replication_origins import OriginsReport
 from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteChecks
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.model.web.entry_overview import EntryOverview
@@ -69,8 +68,6 @@ class ExpectedReporters:
     """When this node last got a release or a flightmode.toml.  None: not by `provision`."""
     entry_sites: tuple[str, ...] = ()
     """Those of `sites` that the web entry serves."""
-    uses_origins: bool = False
-    """Whether `proxy.replay` is on for any client."""
     app_machines: tuple[str, ...] = ()
     """The machines on which Flightmode runs the application."""
     workers: tuple[str, ...] = ()
@@ -122,7 +119,6 @@ class CustomerEvidence:
     entry: EntryEvidence | None = None
     """None in a cluster without a web entry."""
     cache: CacheReport | None = None
-    origins: OriginsReport | None = None
     unrecorded: tuple[tuple[str, str], ...] = ()
     """The nodes that do not record what happens, each with the reason."""
     proofs: tuple[NodeProofs, ...] | None = None

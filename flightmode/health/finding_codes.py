@@ -329,13 +329,6 @@ class ProxyCutOff(Shortfall):
     hint = "flightmode provision"
 
 
-class OriginsMissing(Shortfall):
-    """A proxy of an older release lacks the replication origins with which it marks commits."""
-
-    code = "FM674"
-    hint = "flightmode explain FM674"
-
-
 class ServerLibraryMissing(Shortfall):
     """Proxies work without their library in PostgreSQL: it is missing, crashes, or is turned off."""
 

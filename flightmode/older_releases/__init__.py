@@ -3,11 +3,6 @@
 The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a, 49d32193), 340ce633, 29227828,
 0.3.0 (efdf1e11), ce759504.  Each line names a piece, and the last release that needs it.
 
-    older_releases/find_legacy_forced_failovers.py          0.1.0
-    older_releases/create_replication_origins.py            0.2.0
-    older_releases/find_older_proxies.py                    0.2.0
-    older_releases/replication_origins_duty.py              0.2.0
-    older_releases/remove_replication_origins.py            29227828, and any backup that has its origins
     older_releases/refused_settings.py                      ce759504
     older_releases/infer_abilities.py                       340ce633
     older_releases/upgrade_notes.py                         each note names its own
@@ -15,10 +10,6 @@ The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a
 These can't be here, because a lower layer imports them:
 
     api/routes/legacy_proxy_reports.py                      e7cd0cbe
-    health/replication_origins_check.py                     0.2.0
-    model/postgres/replication_origins.py                   0.2.0
-    postgres/replication_origins.py                         0.2.0
-    postgres/replication_origin_limit.py                    0.2.0, and any data or backup that has its origins
     store/short_form_readers.py                             0.2.0
     decide/only_copy.py: report_marked_data                 29227828
     model/cluster/old_sentences.py                          0.2.0, and its stored records

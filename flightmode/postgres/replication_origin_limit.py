@@ -1,17 +1,24 @@
-"""Computes the setting that gives a server room for the proxies' replication origins.  Pure.
+"""Computes the setting that gives a server room for the replication origins of version 0.2.0.  Pure.
 
-Every server that replays the cluster's WAL or opens its data needs that room.  It is there even
-while replay is off, because origins may have been used before.
+A server needs one place in shared memory for each origin that its data or WAL mentions, or it dies
+in recovery.  Backups and archived WAL keep the origins long after the cluster has dropped them.
 """
 
 import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from flightmode.model.postgres.replication_origins import ORIGINS, origin_limit_setting
-
+ORIGINS: Final = 128
+_OWN_SETTING_SINCE: Final = 18
 _DEFAULT: Final = 10
 """PostgreSQL's default for both settings."""
+
+
+def origin_limit_setting(pg_major: int) -> str:
+    """Return the name of the setting that limits the origins in use."""
+    if pg_major >= _OWN_SETTING_SINCE:
+        return "max_active_replication_origins"
+    return "max_replication_slots"
 
 
 def _parse_integer(text: str) -> int | None:

@@ -213,7 +213,7 @@ def _managed_settings(config: PostgresConfig, slot_keep_mb: int) -> dict[str, st
         "max_wal_senders": user.get("max_wal_senders", "10"),
         "max_replication_slots": user.get("max_replication_slots", "10"),
         **replication_origin_limit.raise_origin_limit(user, config.pg_major),
-        # After a failover, a proxy of an older release finds its commits by their timestamps and origins.
+        # Turning it off would erase the commit timestamps that a cluster has stored.
         "track_commit_timestamp": user.get("track_commit_timestamp", "on"),
         "wal_keep_size": user.get("wal_keep_size", "256MB"),
         "max_slot_wal_keep_size": f"{slot_keep_mb}MB",

@@ -21,11 +21,11 @@ from cryptography import x509
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
-from flightmode.model.postgres.replication_origins import ORIGINS
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import app_certificates, expiry_wall_s, write_private
 from flightmode.pki.passwords import generate_secret
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
+from flightmode.postgres.replication_origin_limit import ORIGINS
 from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY, BUILDER, pack_builder
 from flightmode.provision.release.install import LOCK
 from hosts.prebuilt import copy_new_release, reuse_old_release

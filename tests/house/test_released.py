@@ -7,6 +7,8 @@ import pytest
 from tests.house.offered import offered
 
 RELEASED = sorted((Path(__file__).parent / "released").glob("*.txt"))
+RETIRED = ("error FM674 ",)
+"""The beginnings of lines that only a program older than 0.3.0 could use or cause."""
 
 
 @pytest.fixture(scope="module")
@@ -18,7 +20,7 @@ def today() -> set[str]:
 def test_nothing_that_was_offered_is_gone(version: Path, today: set[str]) -> None:
     then = version.read_text().splitlines()
     assert len(then) > 500
-    assert [line for line in then if line not in today] == []
+    assert [line for line in then if line not in today and not line.startswith(RETIRED)] == []
 
 
 def test_the_manual_names_each_released_commit() -> None:

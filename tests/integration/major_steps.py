@@ -43,7 +43,7 @@ async def start_closed(primary: Node, major: int) -> None:
     await use(primary, major)
     await primary.start(PostgresRole.PRIMARY, admit=False)
     await primary.server.prepare_primary(tuple(peer.name for peer in primary.config.peers))
-    await of(primary).recreate_slots_and_origins()
+    await of(primary).recreate_slots()
 
 
 async def release(primary: Node, standby: Node, major: int) -> None:

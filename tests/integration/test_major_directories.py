@@ -17,16 +17,17 @@ from psycopg import sql
 from flightmode.errors import SourceNotReady, StandbyDiffers, UpgradeBlocked, UpgradeFailed
 from flightmode.model.postgres.postgres_state import PostgresRole, PostgresRunState
 from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres.major_upgrade import carry_over_logical_slots, gather_facts
 from flightmode.postgres.major_upgrade.pg_upgrade import read_control_data
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, old_wal_dir
-from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.system import durable_file_operations, postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_directories_setup import promote
 from tests.integration.major_steps import of, programs, release, start_closed, stop_both, upgrade_both
 from tests.integration.postgres_server import SMALL, Machine, Node, need
+from tests.integration.stored_origins import FUNCTIONS, create_origins_sql
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -80,8 +81,7 @@ async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotio
     async with Machine(str(old)) as machine:
         ams, fra = await pair(machine)
         await ams.sql("ALTER SYSTEM SET work_mem = '7MB'")
-        await ReplicationOrigins(ams.config).create()
-        await ReplicationOrigins(ams.config).create_functions("postgres")
+        await run_psql_script(ams.config, "postgres", f"{create_origins_sql()}; {FUNCTIONS}")
         before, mood = await ams.sql(LEDGER), await ams.sql("SELECT 'mood'::regtype::oid")
 
         await upgrade_both(ams, fra, new)
@@ -91,7 +91,6 @@ async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotio
         assert await ams.sql("SELECT sync_state FROM pg_stat_replication") == [("quorum",)]
         async with await psycopg.AsyncConnection.connect(ams.client()) as client:
             assert client.info.server_version // 10000 == new
-            assert (await (await client.execute("SELECT flightmode_take_origin()")).fetchall())[0][0]
         await ams.sql("INSERT INTO rows (note) VALUES ('new'); UPDATE rows SET note = note || 'x'")
         after = await ams.sql(LEDGER)
         await of(fra).finish()
@@ -315,7 +314,7 @@ async def test_a_consumer_gets_the_first_change_after_the_upgrade(old: str) -> N
         await fra.stop()
         await of(ams).upgrade()
         await start_closed(ams, 18)
-        await of(ams).recreate_slots_and_origins()
+        await of(ams).recreate_slots()
         await of(fra).build_standby("ams")
         await release(ams, fra, 18)
 

@@ -5,14 +5,15 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.postgres.postgres_state import PostgresRole
+from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
-from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.restore.run_superuser_queries import query_catalogs
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system import postmaster
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_steps import programs
 from tests.integration.postgres_server import Machine, need
+from tests.integration.stored_origins import create_origins_sql
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -25,7 +26,7 @@ async def test_the_copy_serves_the_new_version_and_leaves_nothing() -> None:
     need("18")
     async with Machine("15") as machine:
         ams = await machine.primary()
-        await ReplicationOrigins(ams.config).create()
+        await run_psql_script(ams.config, "postgres", create_origins_sql())
         await ams.sql("CREATE TABLE rows AS SELECT generate_series(1, 100)")
         await ams.stop()
         own = ams.config

@@ -76,7 +76,6 @@ async def run_duties(config: PostgresConfig) -> None:
     await server_limits.measure_server_limits(config)
     await DatabaseLimits(config, 5, "postgres").measure()
     await read_catalogs(config, pytest.fail)
-    await ReplicationOrigins(config).create_functions("postgres")
     await ReplicationOrigins(config).drop_functions("postgres")
     await reindex_advisories.record_outdated_indexes(config)
     await count_commits_and_clients(config)

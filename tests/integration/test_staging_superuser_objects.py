@@ -6,7 +6,6 @@ import psycopg
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.model.postgres.replication_origins import TABLE_LOCKS
 from flightmode.parts.staging.postgres.demote_roles_grant_logins import revoke_superuser_access
 from flightmode.parts.staging.postgres.demote_superuser_objects import (
     CREATE_OWNER,
@@ -15,9 +14,9 @@ from flightmode.parts.staging.postgres.demote_superuser_objects import (
     stop_unchecked_calls,
 )
 from flightmode.parts.staging.postgres.remove_production_secrets import run_psql_script
-from flightmode.postgres import replication_origins
 from flightmode.postgres.sql.connection import Connection, local_connection
 from tests.integration.postgres_server import Machine
+from tests.integration.stored_origins import FUNCTIONS, create_origins_sql
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -139,8 +138,8 @@ async def succeeds(link: Connection, *statements: str) -> bool:
 
 async def test_no_object_lends_the_superusers_rights(machine: Machine) -> None:
     config = (await machine.primary()).config
-    await run_psql_script(config, "postgres", f"{replication_origins.FUNCTIONS}; {OBJECTS}")
-    await run_psql_script(config, "postgres", f"SELECT pg_replication_origin_create('{TABLE_LOCKS}')")
+    await run_psql_script(config, "postgres", f"{FUNCTIONS}; {OBJECTS}")
+    await run_psql_script(config, "postgres", create_origins_sql())
     async with local_connection(config, within_s=60.0) as link:
         await link.execute(b"REVOKE postgres FROM ada; GRANT pg_read_all_data, pg_write_all_data TO ada")
         assert [name for name, way in WAYS.items() if not await succeeds(link, *way)] == [], "each works at first"

@@ -6,9 +6,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.errors import StoreError
-from flightmode.model.postgres.replication_origins import ORIGINS_DUTY, OriginsReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -26,9 +24,3 @@ async def follow_duty_report[T](kind: type[T], store: Store, cluster: str, duty:
         except StoreError as failure:
             _log.debug("can't read a steward's report", duty=duty, why=failure.message)
         await asyncio.sleep(_EVERY_S)
-
-
-async def poll_origins_report(inbox: ReportInbox, store: Store, cluster: str) -> None:
-    """Keep the inbox's copy fresh until cancelled.  A silent etcd is a finding of its own."""
-    async for report in follow_duty_report(OriginsReport, store, cluster, ORIGINS_DUTY):
-        inbox.origins = report

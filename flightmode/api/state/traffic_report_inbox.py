@@ -13,7 +13,6 @@ from flightmode.health.facts import SILENT_S, CustomerEvidence, ExpectedReporter
 from flightmode.model.app.cache import CacheReport
 from flightmode.model.monitoring.external_service_probes import NodeProofs
 from flightmode.model.monitoring.history_feed_messages import NO_SAMPLES, STALE_S
-from flightmode.model.postgres.replication_origins import OriginsReport
 from flightmode.model.traffic import proxy_stop_confirmations
 from flightmode.model.traffic.customer_verdict import HarmCauses, WebsiteChecks
 from flightmode.model.traffic.proxy_stop_confirmations import ProxyRoster, StopConfirmation
@@ -38,7 +37,6 @@ class ReportInbox:
         self.part_reports: list[Callable[[CustomerEvidence], CustomerEvidence]] = []
         """Each adds the reports that a part keeps to the evidence."""
         self.cache: CacheReport | None = None
-        self.origins: OriginsReport | None = None
         self.proofs: tuple[NodeProofs, ...] | None = None
         self._now_s, self._expected, self._began_s = now_s, expected or ExpectedReporters(), now_s()
         self._proxies: dict[str, dict[str | None, tuple[float, ProxyTraffic | None]]] = {}
@@ -118,7 +116,6 @@ class ReportInbox:
             tuple((node, looks) for node, (at_s, looks) in sites if now_s - at_s < _SITES_S),
             causes if now_s - causes_s < _CAUSES_S else HarmCauses(),
             cache=self.cache,
-            origins=self.origins,
             unrecorded=self.nodes_not_recording(),
             proofs=self.proofs,
         )

@@ -10,6 +10,7 @@ from flightmode.backups.pgbackrest.settings import ArchiveConfig
 from flightmode.backups.rehearsal import AlternatingRehearsals, RehearsalDuty
 from flightmode.backups.rules.schedule import BackupSchedule
 from flightmode.backups.rules.stanzas import list_earlier_stanzas
+from flightmode.backups.unmarked_forced_failovers import read_forced_failovers
 from flightmode.config import Config, locations_of
 from flightmode.config.derived.backup_places import name_storage
 from flightmode.daemon.duties.second_storage_duties import build_second_storage_duties
@@ -18,7 +19,6 @@ from flightmode.errors import ConfigError
 from flightmode.model.backups.backup_archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY, RehearsalRequest
 from flightmode.model.backups.deletion_protection_report import PROTECTION_DUTY
 from flightmode.model.postgres.old_data import REHEARSAL_LEAST_FREE
-from flightmode.older_releases.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.detect_idle_primary import IdleAwarePrimary

@@ -10,17 +10,12 @@ from flightmode.alerts.status_client import ApiStatusClient
 from flightmode.backups import user_wal_archive
 from flightmode.backups.pgbackrest.repository import PgBackRest
 from flightmode.config import Config, locations_of
-from flightmode.config.derived.derive_entry_site import entry_machines
 from flightmode.config.derived.derived_values import api_url, list_database_nodes
-from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.daemon.duties.backup_duties import build_backup_duties
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.errors import FlightmodeError
 from flightmode.model.monitoring.resource_limits import LIMITS_DUTY
 from flightmode.model.postgres.damaged_pages import PAGES_DUTY
-from flightmode.model.postgres.replication_origins import ORIGINS_DUTY
-from flightmode.older_releases import replication_origins_duty
-from flightmode.older_releases.find_older_proxies import find_older_proxies
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.datadir.replaced_dirs import ReplacedDirUpkeep
 from flightmode.postgres.health.page_checksums import PageChecksums
@@ -35,7 +30,13 @@ from flightmode.postgres.sql.lift_import_workers import lift_import_workers
 from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots
 from flightmode.postgres.wal.user_archive_command import UserArchive
 from flightmode.process.symlink_safe_path import GuardedPath
-from flightmode.steward import expire_old_data, reindex_after_upgrade, sync_logical_slots, vacuum_catch_up
+from flightmode.steward import (
+    drop_replication_origins,
+    expire_old_data,
+    reindex_after_upgrade,
+    sync_logical_slots,
+    vacuum_catch_up,
+)
 from flightmode.steward.duty import Duty, DutyPlacement
 from flightmode.steward.first_aid import EVERY_S, NAME, FirstAidDependencies, FirstAidDuty
 from flightmode.steward.full_pools import PoolSettings
@@ -78,26 +79,19 @@ def build_database_duties(config: Config, node: str, store: Store) -> Iterator[D
     yield _build_first_aid_duty(config, node, store)
     expire = partial(expire_old_data.expire_old_data, ReplacedDirUpkeep(server))
     yield Duty(expire_old_data.NAME, DutyPlacement.EVERYWHERE, expire_old_data.EVERY_S, expire)
-    yield _build_origins_duty(config, node)
+    origins = drop_replication_origins.OriginsRemoval(ReplicationOrigins(server))
+    yield Duty(
+        drop_replication_origins.NAME,
+        DutyPlacement.LEADER,
+        drop_replication_origins.EVERY_S,
+        lambda _: origins.remove(),
+    )
     rebuild, record = partial(rebuild_marked_indexes, server), partial(record_outdated_indexes, server)
     reindex = reindex_after_upgrade.ReindexDuty(rebuild, record)
     yield Duty(reindex_after_upgrade.NAME, DutyPlacement.LEADER, reindex_after_upgrade.EVERY_S, reindex.work)
     vacuum = vacuum_catch_up.VacuumCatchUpDuty(server)
     yield Duty(vacuum_catch_up.NAME, DutyPlacement.LEADER, vacuum_catch_up.EVERY_S, vacuum.work)
     yield Duty("import-memory", DutyPlacement.LEADER, _IMPORTS_EVERY_S, lambda _: lift_import_workers(server))
-
-
-def _build_origins_duty(config: Config, node: str) -> Duty:
-    urls = {name: api_url(config, name) for name in config.nodes}
-    nodes = ApiStatusClient(node, urls, fast_client_context(locations_of(config, node).tls_dir))
-    machines = {*config.provision.apps, *entry_machines(config)}
-    origins = replication_origins_duty.OriginsDuty(
-        ReplicationOrigins(postgres_config(config, node)),
-        partial(find_older_proxies, nodes, len(urls), machines),
-        SystemClock().now_s,
-        uses_replay=needs_replication_origins(config),
-    )
-    return Duty(ORIGINS_DUTY, DutyPlacement.LEADER, replication_origins_duty.EVERY_S, origins.work)
 
 
 def _build_first_aid_duty(config: Config, node: str, store: Store) -> Duty:

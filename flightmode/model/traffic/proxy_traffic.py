@@ -182,11 +182,6 @@ class ProxyTraffic:
     app: AppReport | None = None
     """The machine's release and workers.  None: an older Flightmode, or no application."""
     server_library: ServerLibraryUse | None = None
-    """Where it lacks the library.  None: an older release, which needs replication origins."""
+    """Where it lacks the library.  None in its last report."""
     system: SystemUpdates | None = None
     """The machine's pending updates.  None: an older release, a node, or not checked yet."""
-
-    @property
-    def needs_origins(self) -> bool:
-        """Whether a running proxy of an older release sent this.  No release names the library in its last report."""
-        return self.server_library is None and not self.leaving

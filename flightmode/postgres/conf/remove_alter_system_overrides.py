@@ -55,7 +55,7 @@ class OverrideRemover:
         text = conf.read_text() if conf.exists() else ""
         durable_file_operations.write_durably(self._config, conf, settings.append_include_line(text))
         text = auto.read_text() if auto.exists() else ""
-        # With less room, the server would die in recovery once the proxies use their origins.
+        # With less room, the server would die in recovery if its WAL mentions the origins of version 0.2.0.
         low = replication_origin_limit.find_too_low_override(text, dict(self._config.parameters), self._config.pg_major)
         names = (*settings.find_managed_settings(text), *low)
         durable_file_operations.write_durably(

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresCommandFailed
-from flightmode.model.postgres.replication_origins import NAMES
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import swap_in_restored_dir
 from flightmode.postgres.major_upgrade import find_untrusted_code as untrusted_code
@@ -76,8 +75,7 @@ WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r' AND relname <>
 _TEMPLATE: Final = """
 SELECT pg_encoding_to_char(encoding), to_jsonb(d), current_setting('data_checksums')::bool,
   pg_size_bytes(current_setting('wal_segment_size')) >> 20,
-  (SELECT system_identifier::text FROM pg_control_system()),
-  EXISTS (SELECT FROM pg_replication_origin WHERE roname = ANY (%s::text[]))
+  (SELECT system_identifier::text FROM pg_control_system())
 FROM pg_database AS d WHERE datname = 'template0'
 """
 _SETTINGS: Final = """
@@ -197,16 +195,16 @@ async def _find_rejected_settings(new: PostgresConfig) -> tuple[str, ...]:
 async def record_old_server_options(old: PostgresConfig, notes: MajorUpgradeNotes) -> MajorUpgradeNotes:
     """Note what the new cluster must have in common with the old.  Raises PostgresError."""
     async with local_connection(old) as link:
-        (row,) = await fetch_rows(link, _TEMPLATE, (list(NAMES),), within_s=_ANSWER_S)
+        (row,) = await fetch_rows(link, _TEMPLATE, within_s=_ANSWER_S)
         wanted = await fetch_rows(link, _SETTINGS, within_s=_ANSWER_S)
-    encoding, template, checksums, segment_mb, identifier, has_origins = row
+    encoding, template, checksums, segment_mb, identifier = row
     options = [f"--encoding={encoding}", f"--wal-segsize={segment_mb}", *initdb_locale_options(template)]
     if checksums:
         options.append("--data-checksums")
     elif notes.progress.new_major >= 18:
         options.append("--no-data-checksums")
     progress = replace(notes.progress, old_identifier=identifier)
-    return MajorUpgradeNotes(progress, tuple(options), tuple(wanted), has_origins)
+    return MajorUpgradeNotes(progress, tuple(options), tuple(wanted))
 
 
 def initdb_locale_options(database: dict[str, Any]) -> list[str]:

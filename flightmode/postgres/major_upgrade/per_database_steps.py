@@ -11,7 +11,6 @@ from flightmode.postgres.major_upgrade.gather_facts import PATIENT
 from flightmode.postgres.major_upgrade.pg_upgrade import KEEPS_STATISTICS
 from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import OWNER, WHY_EXPOSED, list_exposed_tables
 from flightmode.postgres.major_upgrade.update_extensions import build_update_statement
-from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import non_utf8_names
 from flightmode.postgres.sql.connection import Connection, fetch_rows
@@ -23,8 +22,8 @@ _USUAL_RIGHTS: Final = """
 UPDATE pg_proc SET proacl = NULL WHERE pronamespace = 'pg_catalog'::regnamespace
   AND starts_with(proname, 'flightmode_') AND proacl IS NOT NULL
 """
-"""pg_dump leaves our functions out, but not grants on them, and pg_upgrade fails at those.  A
-function without an ACL may be called by every role, as ours should."""
+"""pg_dump leaves out the functions that version 0.2.0 stored, but not grants on them, and pg_upgrade
+fails at those."""
 _COARSE: Final = ("SET default_statistics_target = 1", "SET default_statistics_target = 10")
 _FULL: Final = "RESET default_statistics_target"
 _OWNERS: Final = f"""
@@ -43,14 +42,6 @@ async def reset_function_grants(config: PostgresConfig) -> None:
     for database in await non_utf8_names.list_databases(config, templates=True):
         async with _open_untimed_session(config, database) as link:
             await fetch_rows(link, _USUAL_RIGHTS, within_s=_ANSWER_S)
-
-
-async def create_origins(config: PostgresConfig) -> None:
-    """Create the proxies' origins and functions, which pg_upgrade drops.  Raises PostgresError."""
-    origins = ReplicationOrigins(config)
-    await origins.create()
-    for database in await non_utf8_names.list_databases(config):
-        await origins.create_functions(database)
 
 
 def analyze_stages(major: int) -> tuple[LiteralString, ...]:

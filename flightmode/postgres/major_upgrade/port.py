@@ -9,7 +9,7 @@ cancelled, and may be repeated after a crash at any point.  None starts or stops
 | `record_logical_slots`, then a clean stop   | a clean stop, after it has replayed all    |          |
 | `upgrade`                         |                                            | BUILT    |
 | `switch_data_dir`, then a closed start     |                                            | SWITCHED |
-| `Postgres.prepare`, `recreate_slots_and_origins`  | `build_standby`                            | BUILT    |
+| `Postgres.prepare`, `recreate_slots` | `build_standby`                            | BUILT    |
 | the swap in etcd                  | `switch_data_dir`, then a start                     | SWITCHED |
 | clients are admitted, `finish`    | `finish`                                   | FINISHED |
 | `remove_old_directory`                      | `remove_old_directory`                               | NONE     |
@@ -42,7 +42,7 @@ class MajorUpgrade(Protocol):
         """
 
     async def record_logical_slots(self) -> None:
-        """On the running primary, note the consumers' logical slots for `recreate_slots_and_origins`.
+        """On the running primary, note the consumers' logical slots for `recreate_slots`.
 
         Call it when clients can no longer write.  It waits a moment for the consumers to catch up.
         Raises UpgradeBlocked if one has not, because it would miss changes.
@@ -67,10 +67,10 @@ class MajorUpgrade(Protocol):
         A standby may do this only after the swap in etcd.  Raises UpgradeFailed unless it is BUILT.
         """
 
-    async def recreate_slots_and_origins(self) -> None:
-        """On the new primary, before clients are admitted: create what pg_upgrade has dropped.
+    async def recreate_slots(self) -> None:
+        """On the new primary, before clients are admitted: create the slots that pg_upgrade has dropped.
 
-        These are the consumers' slots and the proxies' origins.  Raises PostgresError.
+        Raises PostgresError.
         """
 
     async def roll_back(self) -> None:

@@ -218,11 +218,9 @@ class LocalMajorUpgrade:
         await run_in_thread(durable_file_operations.sync_directory, self._space.home)
         await self._save_notes(notes)
 
-    async def recreate_slots_and_origins(self) -> None:
+    async def recreate_slots(self) -> None:
         notes = await self._require_stage("create the slots", *_NEW)
         new = self._config_for_major(notes.progress.new_major)
-        if notes.has_origins:
-            await per_database_steps.create_origins(new)
         await carry_over_logical_slots.recreate_logical_slots(new, notes)
 
     async def roll_back(self) -> None:

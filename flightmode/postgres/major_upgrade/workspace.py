@@ -24,7 +24,6 @@ class MajorUpgradeNotes:
     """The options that give the new cluster the old one's locale, checksums and segment size."""
     settings: tuple[tuple[str, str], ...] = ()
     """The old server's settings that the new one needs during pg_upgrade."""
-    has_origins: bool = False
     slots: tuple[tuple[str, str, str, bool], ...] = ()
     """Each logical slot's name, database, plugin and option two_phase."""
     consumed: str = ""

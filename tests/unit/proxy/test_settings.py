@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.config.derived.needs_replication_origins import needs_replication_origins
 from flightmode.config.proxy import Proxy
 from flightmode.errors import FlightmodeError
 from flightmode.pki import create_missing_secrets
@@ -128,20 +127,6 @@ def test_replay_is_full_unless_the_proxy_a_database_or_a_user_sets_it() -> None:
 def test_a_wrong_replay_mode_is_refused_with_the_choices(table: str, value: str) -> None:
     with pytest.raises(FlightmodeError, match=rf"{table}\.replay.*off.*outcome.*full"):
         parse_config(f"{NODES}[{table}]\nreplay = {value}\n")
-
-
-@pytest.mark.parametrize(
-    ("toml", "uses"),
-    [
-        ("", True),
-        ('[proxy]\nreplay = "off"\n[proxy.users.bob]\n[proxy.databases.app]\n', False),
-        ('[proxy]\nreplay = "off"\n[proxy.users.bob]\nreplay = "outcome"\n', True),
-        ('[proxy]\nreplay = "off"\n[proxy.databases.app]\nreplay = "full"\n', True),
-        ('[proxy.databases.app]\nreplay = "off"\n', False),
-    ],
-)
-def test_origins_are_needed_if_any_client_has_replay(toml: str, uses: bool) -> None:
-    assert needs_replication_origins(parse_config(NODES + toml)) is uses
 
 
 def test_limits_of_clients_and_the_header_of_a_balancer_reach_the_data_path() -> None:

@@ -39,7 +39,7 @@ _OUTSIDE: Final = PreventiveCheck(
 
 _CODES: Final[Mapping[PreventiveCheck, str]] = {
     _HOST: "603 653 662 669 968",
-    _PRIMARY: "601 602 612 623 624 644 648 652 657 658 659 663 670 671 672 673 674 675 676",
+    _PRIMARY: "601 602 612 623 624 644 648 652 657 658 659 663 670 671 672 673 675 676",
     _STANDBY: "608 610 633 634 654 656",
     _NODES: "604 609 613 614 620 631 637 638 639 641 642 643 646 650 651 655 667 668 680 681 686 692 698 699 972",
     PreventiveCheck("flightmode provision --plan", "It measures the round trips, and judges them."): "690 691",

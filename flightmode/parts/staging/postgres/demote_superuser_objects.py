@@ -36,7 +36,7 @@ _IN_UNTRUSTED_LANGUAGE: Final = "p.prolang IN (SELECT oid FROM pg_language WHERE
 _FUNCTIONS: Final = f"""
 FROM pg_proc AS p WHERE (prosecdef OR prokind = 'a' AND {_IN_NO_EXTENSION}) AND oid >= 16384 AND proowner IN {MIGHTY}
 AND NOT (pronamespace = 'pg_catalog'::regnamespace AND starts_with(proname, 'flightmode_'))"""
-"""16384 is the first OID that initdb doesn't use.  The functions for the proxy
+"""16384 is the first OID that initdb doesn't use.  The functions that version 0.2.0 stored
 (`replication_origins.py`) are written for strangers to call."""
 _IS_ALIAS: Final = """EXISTS (
 SELECT FROM pg_proc AS o WHERE o.prolang IN (12, 13) AND o.proacl IS NULL

@@ -13,8 +13,6 @@ import pytest
 
 from bench.harness.postgres_servers import HOST, Server
 from bench.pooling.proxy_peers import Flightmode, Front
-from flightmode.model.postgres.replication_origins import NAMES, origin_limit_setting
-from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.proxy.frames import Wire, client, query
 from tests.integration.proxy.replay.link import Link
@@ -34,11 +32,7 @@ UNKNOWN = ["08007", "I"]
 REFUSED = ["40001", "I"]
 RETRY = ["40001", "E"]
 
-_ONCE = (
-    f"SELECT pg_replication_origin_create(name) FROM unnest(ARRAY{list(NAMES)}) AS name",
-    FUNCTIONS,
-    "CREATE ROLE app LOGIN; CREATE ROLE other LOGIN IN ROLE app",
-)
+_ROLES = "CREATE ROLE app LOGIN; CREATE ROLE other LOGIN IN ROLE app"
 _SCHEMA = """
 DROP SCHEMA public CASCADE;
 CREATE SCHEMA public AUTHORIZATION app;
@@ -59,14 +53,11 @@ _CLIENTS = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid 
 
 @contextmanager
 def primary(major: str, wal_level: str = "replica", more_settings: str = "", **options: Any) -> Iterator[Server]:
-    """Start a server with the library, the origins, and the plain roles `app` and `other`. `Server` gets `options`."""
+    """Start a server with the library and the plain roles `app` and `other`. `Server` gets `options`."""
     if "bin_dir" not in options:
         need(major)
         options["bin_dir"] = FLAVOURS[major].bin_dir
-    settings = (
-        f"track_commit_timestamp = on\n{origin_limit_setting(int(major))} = {len(NAMES) + 10}\n"
-        f"wal_level = {wal_level}\nmax_prepared_transactions = 2\nshared_buffers = '16MB'\n"
-    )
+    settings = f"wal_level = {wal_level}\nmax_prepared_transactions = 2\nshared_buffers = '16MB'\n"
     with room("fm-replay-") as base, ExitStack() as stack:
         server = Server(base, "ams", settings=settings + more_settings, **options)
         stack.callback(server.kill)
@@ -75,7 +66,7 @@ def primary(major: str, wal_level: str = "replica", more_settings: str = "", **o
         rules = server.data / "pg_hba.conf"
         rules.write_text(f"host all remote {HOST}/32 password\n{rules.read_text()}")
         server.start()
-        server.sql(*_ONCE, "CREATE ROLE remote LOGIN PASSWORD 'remote' IN ROLE app")
+        server.sql(_ROLES, "CREATE ROLE remote LOGIN PASSWORD 'remote' IN ROLE app")
         yield server
 
 

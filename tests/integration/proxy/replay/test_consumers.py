@@ -2,11 +2,8 @@
 
 from collections.abc import Iterator
 
-import psycopg
 import pytest
 
-from bench.harness.postgres_servers import HOST
-from flightmode.postgres.replication_origins import FUNCTIONS
 from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import (
     COMMITTED,
@@ -17,7 +14,6 @@ from tests.integration.proxy.replay.rig import (
     Rig,
     say,
 )
-from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, ON_15_AND_18]
 
@@ -77,47 +73,6 @@ def test_a_client_can_create_a_slot(rig: Rig, before: list[str], call: str) -> N
     rig.create(f"CREATE FUNCTION subscribe() RETURNS record LANGUAGE sql AS $${SLOT}$$")
     with rig.wire(user="postgres") as wire:
         assert say(wire, *before, call)[-2] in ("SELECT 1", "DO")
-
-
-def test_a_role_cannot_hide_its_writes_from_a_slot(rig: Rig) -> None:
-    with rig.server.connect() as direct:
-        direct.execute("SET ROLE app; SELECT flightmode_take_origin()")
-        rig.server.sql(SLOT)
-        direct.execute(ORDER.encode())
-    assert consumed(rig) == 1
-
-
-@pytest.mark.parametrize("call", ["flightmode_set_token('FF/0', now())", "flightmode_leave_origin()"])
-def test_a_trigger_cannot_touch_the_origin_of_a_subscription(rig: Rig, call: str) -> None:
-    """The subscription would skip rows, or get them twice."""
-    table = "CREATE TABLE copied (n int, is_refused bool)"
-    rig.server.sql(table, "CREATE PUBLICATION everything FOR TABLE copied", "CREATE DATABASE copy")
-    rig.server.sql(SLOT.replace("test_decoding", "pgoutput"))
-    source = f"host={HOST} port={rig.server.port} user=postgres dbname=postgres"
-    with psycopg.connect(source, dbname="copy", autocommit=True) as copy:
-        copy.execute(FUNCTIONS.encode())
-        copy.execute(
-            f"{table}; CREATE FUNCTION meddle() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN"
-            f" PERFORM {call}; RETURN NULL; EXCEPTION WHEN insufficient_privilege THEN"
-            " UPDATE public.copied SET is_refused = true; RETURN NULL; END$$;"
-            " CREATE CONSTRAINT TRIGGER meddle AFTER INSERT ON copied INITIALLY DEFERRED"
-            " FOR EACH ROW EXECUTE FUNCTION meddle();"
-            " ALTER TABLE copied ENABLE ALWAYS TRIGGER meddle".encode()
-        )
-        copy.execute(
-            f"CREATE SUBSCRIPTION consumer CONNECTION '{source}' PUBLICATION everything"
-            " WITH (create_slot = false, copy_data = false)".encode()
-        )
-        try:
-            rig.server.sql(*["INSERT INTO copied VALUES (1)"] * 2)
-            count = "SELECT count(*) FROM copied"
-            until_blocking(lambda: copy.execute(count).fetchall(), "rows come", equals=[(2,)])
-            positions = "SELECT remote_lsn FROM pg_replication_origin_status"
-            assert ("FF/0",) not in copy.execute(positions).fetchall()
-            assert copy.execute("SELECT is_refused FROM copied").fetchall() == [(True,)] * 2
-        finally:
-            copy.execute("DROP SUBSCRIPTION consumer")
-    rig.server.sql("DROP DATABASE copy WITH (FORCE)")
 
 
 def test_a_subscriber_with_origin_none_misses_no_row(rig: Rig, major: str) -> None:

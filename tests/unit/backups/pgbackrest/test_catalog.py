@@ -6,11 +6,11 @@ import pytest
 
 from flightmode.backups.port import read_catalog
 from flightmode.backups.rules.lineage import INITIAL_LINEAGE
+from flightmode.backups.unmarked_forced_failovers import read_forced_failovers
 from flightmode.model.backups.backup_archive import Lineage, LineageBranch
 from flightmode.model.cluster.cluster_state import LeaderChange
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch, history_file_name
-from flightmode.older_releases.find_legacy_forced_failovers import read_forced_failovers
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive, MemoryRepository

@@ -1,4 +1,4 @@
-"""Reads the forced failovers from etcd's history, because version 0.1.0 did not mark them."""
+"""Reads the forced failovers from etcd's history, for a repository in which version 0.1.0 did not mark them."""
 
 import structlog
 
@@ -17,4 +17,4 @@ async def read_forced_failovers(store: Store, cluster: str) -> tuple[float, ...]
     except StoreError as silence:
         _log.warning("earlier forced failovers are unknown", why=silence.message)
         return None
-    return tuple(each.wall_s for each in changes if each.term_cause.kind == TermKind.FORCED)
+    return tuple(change.wall_s for change in changes if change.term_cause.kind == TermKind.FORCED)
