@@ -9,7 +9,7 @@ from rich.text import Text
 
 _PROGRAMS: Final = (
     "flightmode|sudo|systemctl|journalctl|apt-get|runuser|psql|ssh|ssh-[a-z]+|sensible-editor|"
-    "chmod|chown|rm|ls|df|du|ss|pip"
+    "chmod|chown|rm|ls|df|du|ss|pip|uv"
 )
 _REMEDY: Final = re.compile(r"^\s*(?:hint|(?:type|next)(?:, on \S+)?): +(\S.*)")
 _COMMAND: Final = re.compile(

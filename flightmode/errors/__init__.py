@@ -214,6 +214,7 @@ from flightmode.errors.postgres import (
 )
 from flightmode.errors.provision import (
     BundleMissing,
+    ClusterTooOld,
     HostKeyChanged,
     HostRefused,
     HostUnfit,
@@ -262,6 +263,7 @@ __all__ = [
     "CiSecretInvalid",
     "CiSecretNotInstalled",
     "CiSecretNotRevoked",
+    "ClusterTooOld",
     "ClusterUnclear",
     "CommandCutOff",
     "CommandNotStarted",

@@ -45,6 +45,14 @@ class HostUnfit(ProvisionError):
     hint = "flightmode provision --plan"
 
 
+class ClusterTooOld(ProvisionError):
+    """The cluster is older than 0.3.0, or has not finished its upgrade to that version. Nothing was changed."""
+
+    code = "FM808"
+    exit_status = 78
+    hint = "flightmode explain FM808"
+
+
 class StepFailed(ProvisionError):
     """A step failed on a host. The earlier steps are done; run the command again to continue."""
 

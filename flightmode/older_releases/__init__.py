@@ -5,7 +5,6 @@ The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a
 
     older_releases/refused_settings.py                      ce759504
     older_releases/infer_abilities.py                       340ce633
-    older_releases/upgrade_notes.py                         each note names its own
 
 These can't be here, because a lower layer imports them:
 

@@ -14,6 +14,7 @@ from flightmode.errors import shell_quote
 from flightmode.model.app.app_role import APP
 from flightmode.model.text.plural import format_count
 from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.credentials.renew_certificates import renew_certificates
 from flightmode.operations.credentials.rotate_app_password import PasswordChange, check_changeable
 from flightmode.operations.credentials.rotate_internal_passwords import renew_passwords
@@ -67,6 +68,7 @@ def apply(
     cluster_dir = load_cluster_dir(config)
     if not plan:
         asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     asyncio.run(_apply_config(cluster_dir, wait_s=wait_s, only_plan=plan, despite_findings=despite_findings, json=json))
 
 
@@ -89,6 +91,7 @@ def renew(
         make_progress_printer(json=json, words=err),
         time.monotonic(),
     )
+    asyncio.run(require_supported_release(cluster_dir))
     renewal = renew_certificates(cluster_dir, wait_s=wait_s, report=report, without=without or ())
     steps, took_s = asyncio.run(renewal), time.monotonic() - began_s
     if steps is not None and json:
@@ -106,6 +109,7 @@ def renew_own(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, js
     be healthy. If interrupted, run it again.
     """
     cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
+    asyncio.run(require_supported_release(cluster_dir))
     roles = asyncio.run(renew_passwords(cluster_dir, NETWORK, wait_s=wait_s, report=report))
     if json:
         print_json({"roles": list(roles)})
@@ -136,6 +140,7 @@ def change(
     cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
     check_changeable(cluster_dir.config, role, direct_clients_may_fail=direct_clients_fail)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     asyncio.run(PasswordChange(cluster_dir, NETWORK, role, wait_s, report).begin())
     if json:
         print_json({"role": role, "old_password_works": True})
@@ -161,6 +166,7 @@ def finish(
     cluster_dir, report = load_cluster_dir(config), make_progress_printer(json=json, words=err)
     check_changeable(cluster_dir.config, role, direct_clients_may_fail=True)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     asyncio.run(PasswordChange(cluster_dir, NETWORK, role, wait_s, report).finish())
     if json:
         print_json({"role": role, "old_password_works": False})

@@ -9,6 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, DropCommits, DuringFlight, ReindexLater
 from flightmode.cli.progress import make_progress_printer
 from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir, read_config_text
 from flightmode.operations.nodes.move_cluster import move_cluster
 from flightmode.operations.rollout.network_access import NETWORK
@@ -33,6 +34,7 @@ def move(
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     text = read_config_text(to)
     report = make_progress_printer(json=json)
     asyncio.run(

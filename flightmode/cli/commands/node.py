@@ -12,6 +12,7 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong, shell_quote
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.unfinished_node_replacements import list_reinstall_records, list_replace_records
 from flightmode.operations.nodes.replace import NodeReplacer
@@ -53,6 +54,7 @@ def add(
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     if is_replacement_begun(cluster_dir, None, node, NodeKind.DATABASE):
         finish(cluster_dir.path, wait_s, json)
         return
@@ -80,6 +82,7 @@ def remove(
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     if is_replacement_begun(cluster_dir, name, witness, NodeKind.WITNESS):
         finish(cluster_dir.path, wait_s, json)
         return
@@ -116,6 +119,7 @@ def replace(
     """
     cluster_dir = load_cluster_dir(config)
     asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     if by is not None and is_replacement_begun(cluster_dir, name, by, None):
         finish(cluster_dir.path, wait_s, json)
         return
@@ -144,7 +148,9 @@ def finish(config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json:
     can, nothing more is changed.
     """
     path = config
-    if not (list_replace_records(path) or list_reinstall_records(path) or json):
+    if list_replace_records(path) or list_reinstall_records(path):
+        asyncio.run(require_supported_release(load_cluster_dir(path)))
+    elif not json:
         out.print("no node is being replaced")
     asyncio.run(NodeReplacer(path, wait_s=wait_s, report=make_progress_printer(json=json)).finish_pending())
 

@@ -18,6 +18,7 @@ from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, Request
 from flightmode.model.text.plural import format_count
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import format_utc, local_zone_name
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
@@ -103,6 +104,7 @@ def provision(
         backup = replace(backup, is_production_gone=takes_traffic or runs_jobs)
         _refuse_production_work(cluster_dir, takes_traffic=takes_traffic, runs_jobs=runs_jobs)
     _warn_about_project(cluster_dir, report)
+    _refuse_old_cluster(cluster_dir, backup)
     if plan:
         show_plan(asyncio.run(preview_plans(cluster_dir, names, report, backup=backup)), json=json)
         return
@@ -122,8 +124,18 @@ def provision(
         )
         is_new = asyncio.run(run)
     if is_new and updates is None and not asks:
-        command = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
-        report(f"Debian's security updates were not installed. To install them: {command}")
+        report(_describe_skipped_updates(cluster_dir))
+
+
+def _refuse_old_cluster(cluster_dir: ClusterDir, backup: BackupStartPoint | None) -> None:
+    """A restore makes a new cluster, whatever release the surviving machines have."""
+    if backup is None:
+        asyncio.run(require_supported_release(cluster_dir))
+
+
+def _describe_skipped_updates(cluster_dir: ClusterDir) -> str:
+    command = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
+    return f"Debian's security updates were not installed. To install them: {command}"
 
 
 def _refuse_production_work(cluster_dir: ClusterDir, *, takes_traffic: bool, runs_jobs: bool) -> None:

@@ -11,6 +11,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.credentials.renew_secrets import SecretRenewal, UnrenewedSecret, list_manual_secrets
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution
@@ -52,6 +53,7 @@ def renew(
         if not renewal.is_resumed:
             asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
             report(Caution(_SSH_FIRST))
+        asyncio.run(require_supported_release(cluster_dir))
         left = asyncio.run(renewal.run())
     if json:
         yours = [{"secret": x.title, "how": x.by_hand} for x in list_manual_secrets(cluster_dir)]

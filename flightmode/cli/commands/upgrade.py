@@ -15,14 +15,15 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestUnfinished
-from flightmode.older_releases.upgrade_notes import UpgradeNote, select_notes
 from flightmode.operations.checks.flight_guard import require_no_flight
+from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.credentials.replace_short_certificates import should_replace_certificates
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
 from flightmode.operations.rollout.rolling_update import RollingUpdate
+from flightmode.operations.upgrade_notes import UpgradeNote, select_notes
 from flightmode.operations.upgrade_release_or_os import (
     plan_proxy_takeovers,
     prepare_os_upgrade,
@@ -101,6 +102,7 @@ def upgrade(
     cluster_dir = load_cluster_dir(config)
     if not plan:
         asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
+    asyncio.run(require_supported_release(cluster_dir))
     if postgres is not None:
         command = major_upgrade_dialog.build_upgrade_command(cluster_dir, postgres, wait_s=wait_s, json=json)
         if plan:

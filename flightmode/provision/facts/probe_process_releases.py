@@ -1,7 +1,7 @@
 """Asks a host which release each process runs: a read-only script, and its parser.  Pure."""
 
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from flightmode.model.hosts import host_process_releases as names
@@ -54,7 +54,12 @@ class HostProcesses:
 
 def render_process_probe(wanted: DesiredHost) -> str:
     """A shell script that prints a line for each process of Flightmode."""
-    units = " ".join(shlex.quote(name) for name in wanted.units if UNIT.match(f"/{name}"))
+    return render_units_probe(name for name in wanted.units if UNIT.match(f"/{name}"))
+
+
+def render_units_probe(names: Iterable[str]) -> str:
+    """The same for these units."""
+    units = shlex.join(names)
     return render_program(
         __file__, "probe_process_releases.sh", define_pids_of=PIDS_OF, current=CURRENT, units=units, releases=RELEASES
     )

@@ -1,0 +1,63 @@
+"""Refuses a cluster that is too old for this release, before a command changes it or its directory."""
+
+import asyncio
+import json
+from importlib.metadata import distribution
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+from flightmode.config.derived.derived_values import list_database_nodes
+from flightmode.errors import ClusterTooOld, HostKeyChanged, HostRefused, HostUnreachable
+from flightmode.operations.clients.machine_login import ssh_login_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.unfinished_node_replacements import old_ca_path
+from flightmode.provision.checks.oldest_supported_release import (
+    UPGRADE_STATE_PROBE,
+    UpgradeState,
+    describe_required_upgrade,
+    find_required_upgrade,
+    parse_upgrade_state,
+)
+from flightmode.remote.ssh import SshHost
+
+_PROBE_WITHIN_S: Final = 60.0
+
+
+async def require_supported_release(cluster_dir: ClusterDir) -> None:
+    """Raise ClusterTooOld.  It asks all machines, also those that the command leaves alone.
+
+    A machine that doesn't answer is left out: the command may be its repair, and fails by itself if it needs it.
+    """
+    names = cluster_dir.machines
+    answers = await asyncio.gather(*(_read_upgrade_state(cluster_dir, name) for name in names))
+    required = find_required_upgrade({name: state for name, state in zip(names, answers, strict=True) if state})
+    if required is None:
+        return
+    repository = find_repository(distribution("flightmode").read_text("direct_url.json"))
+    has_new_ca = old_ca_path(cluster_dir.path).exists()
+    toml = str(cluster_dir.path.absolute())
+    raise ClusterTooOld(describe_required_upgrade(required, repository, toml, has_new_ca=has_new_ca))
+
+
+async def _read_upgrade_state(cluster_dir: ClusterDir, name: str) -> UpgradeState | None:
+    try:
+        host = await SshHost.connect(name, cluster_dir.host_of(name), ssh_login_of(cluster_dir, name))
+        try:
+            answer = await host.run(UPGRADE_STATE_PROBE, within_s=_PROBE_WITHIN_S)
+        finally:
+            await host.close()
+    except HostUnreachable, HostRefused, HostKeyChanged:
+        return None
+    return parse_upgrade_state(answer.out, is_database_node=name in list_database_nodes(cluster_dir.config))
+
+
+def find_repository(direct_url: str | None) -> str | None:
+    """Return the URL of the git repository that Flightmode was installed from, or None, as for a wheel.
+
+    `direct_url`: the installer's record (PyPA, "Direct URL Data Structure").
+    """
+    origin = json.loads(direct_url or "{}")
+    url: str = origin.get("url", "")
+    is_clone = "dir_info" in origin and Path(unquote(urlsplit(url).path), ".git").exists()
+    return url if is_clone or "vcs_info" in origin else None
