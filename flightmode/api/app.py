@@ -17,7 +17,6 @@ from flightmode.api.routes import bodies
 from flightmode.api.routes.ack_page import AckLinkRoutes
 from flightmode.api.routes.ci_certificates import CiRoutes
 from flightmode.api.routes.context import ApiContext
-from flightmode.api.routes.legacy_proxy_reports import LegacyClientsRoutes
 from flightmode.api.routes.major_upgrade import MajorUpgradeRoutes
 from flightmode.api.routes.password_rotation_status import PasswordRoutes
 from flightmode.api.routes.process_releases import ProcessRoutes
@@ -26,6 +25,7 @@ from flightmode.api.routes.status_health_metrics import ClusterStateRoutes
 from flightmode.api.routes.steward_reports_and_requests import StewardRoutes
 from flightmode.api.routes.switchover_pause_restart import ClusterRequestRoutes
 from flightmode.api.routes.traffic_reports import TrafficRoutes
+from flightmode.api.routes.waiting_clients import WaitingClientsRoutes
 from flightmode.api.server.auth import ANYBODY, AccessControl, is_authenticated, may_read_full_status
 from flightmode.api.server.security_headers import add_security_headers
 from flightmode.api.state.agent_state_interface import AgentStateReader
@@ -119,7 +119,7 @@ def list_all_routes(
         *ClusterStateRoutes(agent, api).list_routes(),
         *StewardRoutes(agent, store, cluster, api.alert_sources, links, agent.now_s()).list_routes(),
         *EtcdGatewayRoutes(records, cluster, note_proxy).list_routes(),
-        *LegacyClientsRoutes(api.inbox).list_routes(),
+        *WaitingClientsRoutes(api.inbox).list_routes(),
         *reports.list_routes(),
         *api.first_aid.list_routes(),
         *processes.list_routes(),

@@ -26,7 +26,7 @@ from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.model.node_users import POSTGRES_TLS
 from flightmode.pki import client_context, read_secret
-from flightmode.pki.private_files import APPS_IN_ETCD, CLIENTS
+from flightmode.pki.private_files import CLIENTS
 from flightmode.pki.signing_keys import read_order_keys
 from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.memory_settings import fit_buffers_mb
@@ -209,12 +209,10 @@ def open_store(config: Config, node: str, context: MakeContext = client_context)
     """Build the etcd client, which prefers this node's member.  Raises what `context` raises."""
     me = config.nodes[node]
     own = f"https://{bracket_ipv6(me.host)}:{me.etcd_client_port}"
-    # A proxy of 0.1.0 may read etcd itself.  It would find no primary in short records.
-    has_old_proxies = (locations_of(config, node).secrets_dir / APPS_IN_ETCD).exists()
     return EtcdStore(
         tuple(sorted(etcd_endpoints(config), key=lambda url: url != own)),
         context(locations_of(config, node).tls_dir),
         clock=SystemClock().now_s,
         deadline_s=min(1.0, config.timing.ttl_s / 5),
-        readers=None if has_old_proxies else ShortFormReaders(config.cluster.name, config.nodes, SystemClock().now_s),
+        readers=ShortFormReaders(config.cluster.name, config.nodes, SystemClock().now_s),
     )

@@ -20,7 +20,7 @@ from flightmode import _native
 from flightmode.model.backups.staging_copy_record import EMPTY, RUN, SETTINGS
 from flightmode.parts.staging.postgres import chown_and_empty_directory
 from flightmode.postgres.system.bin_dir import expected_bin_dir
-from flightmode.proxy.staging_main import log_refused_logins, start_staging_proxy
+from flightmode.proxy.staging_proxy import log_refused_logins, start_staging_proxy
 from flightmode.signals import reset_signals
 
 _LOOKS_EVERY_S: Final = 0.2

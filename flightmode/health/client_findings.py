@@ -152,8 +152,8 @@ def _describe_slowdown(slowdown: PoolSlowdown) -> str:
 
 
 def _describe_pool(name: str, pool: PoolTraffic) -> str:
-    """Name the proxy and the database.  An old release reports no database."""
-    return f"in database {sanitize_remote_text(pool.database)} on {name}" if pool.database else f"on {name}"
+    """Name the proxy and the database."""
+    return f"in database {sanitize_remote_text(pool.database)} on {name}"
 
 
 def sanitize_remote_text(text: str) -> str:

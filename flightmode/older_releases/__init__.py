@@ -8,26 +8,16 @@ The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a
 
 These can't be here, because a lower layer imports them:
 
-    api/routes/legacy_proxy_reports.py                      e7cd0cbe
     store/short_form_readers.py                             0.2.0
     decide/only_copy.py: report_marked_data                 29227828
     model/cluster/old_sentences.py                          0.2.0, and its stored records
 
 These import a higher layer:
 
-    operations/rollout/close_etcd_to_apps.py                0.1.0
     provision/postpone_user_separation.py                   e7cd0cbe
     operations/credentials/replace_short_certificates.py    0.2.0
     provision/checks/tuning_conflicts.py                    ce759504
     parts/app/operations/unexpanded_secrets.py              ce759504
-
-Released code starts these by name:
-
-    daemon/following.py                                     0.1.0
-    daemon/proxy_api_check.py                               0.1.0
-    daemon/rehearsal.py                                     0.1.0
-    proxy/alone.py                                          0.1.0
-    daemon/proxy_config_reader.py                           340ce633
 
 An optional field of a record, and a branch on an `Ability`, stay with the code that uses them.
 """

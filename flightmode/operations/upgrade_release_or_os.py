@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from flightmode.errors import shell_quote
-from flightmode.model.hosts.host_process_releases import AGENT, PROXY
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
@@ -15,16 +14,15 @@ from flightmode.operations.credentials.replace_short_certificates import replace
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
-from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.hooks import check_restart
 from flightmode.operations.rollout.revoke_departed_apps import refuse_blank_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
 from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision import apt_upgrade
-from flightmode.provision.apply import plan_all_hosts, run_plans
+from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired.desired_state import WAL_SENDER, DesiredHost
 from flightmode.provision.facts.probe_process_releases import HostProcesses
-from flightmode.provision.plan import HostPlan, proxy_takeover_step
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW, build_release
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
@@ -65,22 +63,6 @@ async def read_all_releases(cluster_dir: ClusterDir, rolling: RollingUpdate) -> 
     return {host.name: each for host, each in zip(hosts, found, strict=True)}
 
 
-def plan_proxy_takeovers(running: Mapping[str, HostProcesses]) -> list[HostPlan]:
-    """A takeover for each proxy that is behind both its own host and all agents.
-
-    These come before everything else.  Such a proxy asks etcd for the primary, and an earlier
-    upgrade may have closed etcd to it: its clients would not follow the switchover.
-    While an agent still runs the proxy's release, the proxy waits for its turn after the nodes.
-    """
-    processes = (process for host in running.values() for process in host.processes)
-    agents = {process.release for process in processes if process.name == AGENT}
-    return [
-        HostPlan(name, (), (proxy_takeover_step(),))
-        for name, host in running.items()
-        if any(p.name == PROXY and p.release not in agents for p in host.list_outdated(host.installed))
-    ]
-
-
 async def upgrade_and_verify(
     cluster_dir: ClusterDir, rolling: RollingUpdate, release: str, *, wait_s: float, report: Report
 ) -> int:
@@ -88,14 +70,9 @@ async def upgrade_and_verify(
 
     Raises what `RollingUpdate.update_all` and `verify_release` document.
     """
-    first = plan_proxy_takeovers(await read_all_releases(cluster_dir, rolling))
-    for plan in first:
-        async with connect_to_hosts(cluster_dir, [rolling.desired_host(plan.name)]) as remotes:
-            await run_plans([plan], remotes, NOTHING_NEW, report)
     # Each machine gets them in its turn, when its processes restart anyway.
     replace_short_certificates(cluster_dir, report)
-    steps = len(first) + await rolling.update_all(primary_last=True)
-    steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
+    steps = await rolling.update_all(primary_last=True)
     await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
     steps += await require_signed_orders(cluster_dir, wait_s, report)
     await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)

@@ -1,10 +1,11 @@
 """Issues the certificates of application machines, in the operator's directory.
 
 Any certificate from the cluster's CA can write to etcd, and so decide who leads.  So applications
-have their own CA, which the nodes' API trusts and etcd doesn't.  In an older cluster, they keep
-certificates from the cluster's CA until `reissue_without_etcd`.
+have their own CA, which the nodes' API trusts and etcd doesn't.  A directory of version 0.1.0 has
+certificates from the cluster's CA, which `replace_certificates_with_etcd_access` replaces.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -12,11 +13,9 @@ from typing import Final
 from flightmode.pki.authority import CA_DAYS, CertificateAuthority
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca, read_certificate
 from flightmode.pki.private_files import APPS, write_public
-from flightmode.pki.revocation import record_app_serials, record_serials, revoke_at_etcd
+from flightmode.pki.revocation import record_app_serials, revoke_at_etcd
 
 _STEM: Final = "client"
-_WITH_ETCD_DAYS: Final = 825
-"""Such a certificate can decide who leads, so it stays short."""
 
 
 def load_or_create_apps_ca(home: Path, before: bytes = b"") -> CertificateAuthority:
@@ -66,21 +65,15 @@ def read_apps_ca_certificates(home: Path) -> bytes | None:
     return known.read_bytes() if known.exists() else None
 
 
+def replace_certificates_with_etcd_access(home: Path, names: Iterable[str]) -> None:
+    """Renew each of these applications' certificates that etcd trusts, if the CAs' keys are here."""
+    if find_missing_ca_key(home) is None:
+        for name in names:
+            if has_etcd_access(home, name):
+                renew_app_certificate(home, name)
+
+
 def renew_app_certificate(home: Path, name: str) -> None:
-    """Renew an application's certificate.
-
-    If the old one had access to etcd, the new one has too.
-    """
-    if has_etcd_access(home, name):
-        record_app_serials(home, name)
-        tls = _app_tls_dir(home, name)
-        record_serials(home, name, {read_certificate(tls / f"{_STEM}.crt").serial_number})
-        CertificateAuthority.load(home / "ca").issue_client(name, _WITH_ETCD_DAYS).save(tls, _STEM)
-    else:
-        reissue_without_etcd(home, name)
-
-
-def reissue_without_etcd(home: Path, name: str) -> None:
     """Issue a certificate without access to etcd, and revoke the old ones that had it."""
     apps = load_or_create_apps_ca(home)
     record_app_serials(home, name)

@@ -23,9 +23,6 @@ BROWSER_CERTIFICATES: Final = "browser.crt"
 SERVES_FROM: Final = "# serves from "
 """In that file, it precedes each certificate with a Unix time, so that the API need not parse the certificates."""
 
-APPS_IN_ETCD: Final = "apps-in-etcd"
-"""A node has this file among its secrets while etcd admits an application's certificate."""
-
 
 def write_private(path: Path, content: bytes | str) -> None:
     """Write a file atomically with mode 0600, so that a reader never sees a part of it."""

@@ -114,7 +114,6 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
     removed = sorted(read_admissions(home / "secrets").keys() - config.people.keys())
     return HostBundle(
         {**render_config_files(decode_text_file(toml.read_bytes())), **files},
-        frozenset(app for app in config.provision.apps if app_certificates.has_etcd_access(home, app)),
         update_revocation_list(home),
         withheld=(*private, *map(addresses_secret_name, removed)),
         conflicts=tuple(list_copy_conflicts(home, name, named)),

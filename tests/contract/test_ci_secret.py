@@ -33,7 +33,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE, parse_ci_secret
 from flightmode.pki import client_context, server_context, write_private
-from flightmode.pki.app_certificates import reissue_without_etcd
+from flightmode.pki.app_certificates import renew_app_certificate
 from flightmode.provision.credentials.secret_catalog import CI_SECRET
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.remote.port import RemoteCommandResult
@@ -178,7 +178,7 @@ def test_redis_refuses_it_although_it_trusts_its_ca(cluster: Cluster, tmp_path: 
     argv = ["redis-server", "--bind", "127.0.0.1", "--port", "0", "--tls-port", str(port), "--save", ""]
     argv += ["--tls-cert-file", f"{tls}/node.crt", "--tls-key-file", f"{tls}/node.key"]
     argv += ["--tls-ca-cert-file", f"{tls}/apps.crt", "--tls-auth-clients", "yes"]
-    reissue_without_etcd(home, "web")
+    renew_app_certificate(home, "web")
 
     def ping(context: ssl.SSLContext) -> bytes:
         with (

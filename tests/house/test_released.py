@@ -7,7 +7,10 @@ import pytest
 from tests.house.offered import offered
 
 RELEASED = sorted((Path(__file__).parent / "released").glob("*.txt"))
-RETIRED = ("error FM674 ",)
+RETIRED = (
+    "error FM674 ",
+    "route POST /clients",
+)
 """The beginnings of lines that only a program older than 0.3.0 could use or cause."""
 
 

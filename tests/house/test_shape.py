@@ -29,8 +29,6 @@ ENTRY_POINTS = (
     "flightmode.daemon.jobs",
     "flightmode.daemon.major_trial",
     "flightmode.postgres.proxy_library.install",
-    "flightmode.daemon.following",
-    "flightmode.daemon.rehearsal",
     "flightmode.parts.entry.floating.hetzner",
     "flightmode.parts.entry.floating.digitalocean",
     "flightmode.daemon.cache",
@@ -39,11 +37,8 @@ ENTRY_POINTS = (
     "flightmode.daemon.cache_proxy",
     "flightmode.daemon.stall_guard",
     "flightmode.daemon.withdraw",
-    "flightmode.proxy.alone",
-    "flightmode.daemon.proxy_api_check",
     "flightmode.daemon.agent",
     "flightmode.daemon.proxy",
-    "flightmode.daemon.proxy_config_reader",
     "flightmode.daemon.staging_cache",
     "flightmode.daemon.staging_job",
     "flightmode.daemon.staging_runner",
@@ -52,7 +47,6 @@ ENTRY_POINTS = (
     "flightmode.parts.entry.dns.lexicon_child",
     "flightmode.alerts.channels.apprise_child",
     "flightmode.process.send_files",
-    "flightmode.proxy.staging_main",
 )
 FUNCTION_LINES = 60
 FILE_LINES = 800

@@ -16,14 +16,12 @@ import pytest
 import pytest_asyncio
 
 from bench.harness.ports import free_port
-from flightmode.api.server.auth import AccessControl
 from flightmode.api.server.https import ApiServer
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, parse_config
 from flightmode.config.derived.etcd_command import etcd_argv, etcd_initial_cluster
 from flightmode.config.text.reference_docs import render_sample_config
 from flightmode.daemon.api import build_access_control
-from flightmode.daemon.proxy_api_check import list_unreachable_nodes
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
 from flightmode.pki import CertificateAuthority, app_certificates, client_context, server_context
@@ -32,7 +30,6 @@ from flightmode.pki.revocation import issue_node_certificate, revoke_node_certif
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
-from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD
 from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
@@ -105,7 +102,7 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
     # Issue the certificate as an older version did, and keep a copy of it.
     authority.issue_client("web").save(base / "apps" / "web" / "tls", "client")
     shutil.copytree(base / "apps" / "web" / "tls", base / "old")
-    app_certificates.reissue_without_etcd(base, "web")
+    app_certificates.renew_app_certificate(base, "web")
     shutil.copytree(base / "apps" / "web" / "tls", base / "web")
     write_public(base / "ams" / APPS, app_certificates.load_or_create_apps_ca(base).pem)
     apps = app_certificates.load_or_create_apps_ca(base)
@@ -255,42 +252,3 @@ async def test_without_a_certificate_nobody_reads_the_records(place: Place) -> N
     stranger = ssl.create_default_context(cafile=place.tls / "ams" / "ca.crt")
     for path in ("/v3/kv/range", "/v3/watch"):
         assert (await post(place.api_url + path, {}, stranger))[0] == 403
-
-
-@pytest.mark.slow
-@pytest.mark.asyncio(loop_scope="module")
-async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(
-    place: Place,
-) -> None:
-    lacking = await list_unreachable_nodes(place.config, place.tls / "old")
-    assert [words.split()[0] for words in lacking] == ["fra", "wit"]
-
-
-@pytest.mark.asyncio(loop_scope="module")
-async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
-    """During an upgrade, a node's API may be too old to have this route."""
-    listening = bind(HOST, 0)
-    url = f"https://{HOST}:{listening.getsockname()[1]}"
-    older = make_app(
-        Face(),
-        MemoryStore(MemoryCluster()),
-        "main",
-        AccessControl(None, NAMES, apps=frozenset(["web"])),
-    )
-    tls = server_context(place.tls / "ams", client_required=False)
-    serving = asyncio.create_task(ApiServer(older, listening, tls).run())
-    proxy = place.store("operator", url, place.client_url)
-    own, member = place.store("ams"), keys.member("main", "wit")
-    try:
-        written = await own.commit((), (Put(member, b"wit speaks"),))
-        found = await proxy.read(keys.cluster_prefix("main"))
-        assert found.entries[member].value == b"wit speaks"
-        changes = proxy.watch(keys.cluster_prefix("main"), written.revision)
-        (change,) = await asyncio.wait_for(anext(changes), WAIT_S)
-        assert (change.key, change.value) == (member, b"wit speaks")
-        await changes.aclose()  # type: ignore[attr-defined]
-    finally:
-        await own.close()
-        await proxy.close()
-        serving.cancel()
-        await asyncio.gather(serving, return_exceptions=True)

@@ -144,7 +144,7 @@ class TrafficRoutes:
         return Response(status_code=204)
 
     def record_proxy_contact(self, request: Request) -> None:
-        """Remember that a proxy asked for the primary.  An old release gives no other sign."""
+        """Remember that a proxy asked for the primary.  It is alive, even if no report arrives."""
         caller = caller_of(request)
         if caller.kind in PROXIES:
             self.inbox.record_proxy_report(Heard(caller.name, 0.0))

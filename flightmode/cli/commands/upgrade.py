@@ -21,11 +21,9 @@ from flightmode.operations.credentials.replace_short_certificates import should_
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Report
-from flightmode.operations.rollout.close_etcd_to_apps import list_apps_with_etcd_access
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.operations.upgrade_notes import UpgradeNote, select_notes
 from flightmode.operations.upgrade_release_or_os import (
-    plan_proxy_takeovers,
     prepare_os_upgrade,
     prepare_release_upgrade,
     read_all_releases,
@@ -33,9 +31,8 @@ from flightmode.operations.upgrade_release_or_os import (
 )
 from flightmode.parts.app.operations.unexpanded_secrets import warn_of_changing_secrets
 from flightmode.provision.apt_upgrade import OutdatedSoftware
-from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.plan import ProvisionStep
 
-_CLOSE_ETCD = ProvisionStep("revoke its access to etcd, which restarts etcd on one node after the other")
 _NEW_CERTIFICATES = ProvisionStep("get certificates that last as long as their authority")
 
 Postgres = Annotated[
@@ -121,10 +118,9 @@ async def _upgrade_flightmode(
     rolling, release = await prepare_release_upgrade(cluster_dir, wait_s=wait_s, report=report)
     await warn_of_changing_secrets(cluster_dir, list(map(rolling.desired_host, cluster_dir.machines)), report)
     if only_plan:
-        last = [HostPlan(name, (), (_CLOSE_ETCD,)) for name in list_apps_with_etcd_access(cluster_dir)]
         on_each = [_NEW_CERTIFICATES] if should_replace_certificates(cluster_dir, report) else []
         running = await read_all_releases(cluster_dir, rolling)
-        await _print_upgrade_plan(rolling, plan_proxy_takeovers(running), last, on_each, json=json)
+        await _print_upgrade_plan(rolling, on_each, json=json)
         others = {each for host in running.values() for each in host.releases} - {release}
         _print_notes(select_notes(cluster_dir.config, others))
         return
@@ -188,8 +184,6 @@ def _report_pending_reboots(cluster_dir: ClusterDir, found: Mapping[str, Outdate
 
 async def _print_upgrade_plan(
     rolling: RollingUpdate,
-    first: Sequence[HostPlan] = (),
-    last: Sequence[HostPlan] = (),
     on_each: Sequence[ProvisionStep] = (),
     *,
     json: bool,
@@ -197,4 +191,4 @@ async def _print_upgrade_plan(
     primary = await rolling.find_healthy_primary()
     plans = await rolling.plan_machines(rolling.order_machines(primary))
     plans = [replace(each, steps=(*each.steps, *on_each)) for each in plans]
-    show_rolling_plan([*first, *plans, *last], switches_over=primary, drains=rolling.drains, json=json)
+    show_rolling_plan(plans, switches_over=primary, drains=rolling.drains, json=json)

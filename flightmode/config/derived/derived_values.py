@@ -143,13 +143,12 @@ def etcd_endpoints(config: Config) -> tuple[str, ...]:
 
 
 def primary_lookup_urls(config: Config) -> tuple[str, ...]:
-    """Return the URLs at which a proxy asks for the primary: each node's API, then etcd.
+    """Return the URLs at which a proxy asks for the primary: each node's API.
 
-    etcd is the fallback for older nodes whose API lacks this, while it still admits applications.
     A witness comes first: it survives the loss of the primary's machine, and reports it at once.
     """
     names = sorted(config.nodes, key=lambda name: config.nodes[name].kind is not NodeKind.WITNESS)
-    return (*(api_url(config, name) for name in names), *etcd_endpoints(config))
+    return tuple(api_url(config, name) for name in names)
 
 
 def list_database_nodes(config: Config) -> tuple[str, ...]:

@@ -46,7 +46,6 @@ from flightmode.operations.clients.submit_and_await_request import (
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Caution, Provisioned, Report
-from flightmode.operations.rollout.close_etcd_to_apps import close_etcd_to_apps
 from flightmode.operations.rollout.create_databases import DatabaseCreator, plan_databases
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks, finish_rollout, raise_if_unfinished
 from flightmode.operations.rollout.initial_os_updates import Agrees, update_fresh_nodes
@@ -59,6 +58,7 @@ from flightmode.operations.rollout.take_over_old_witness import (
     remove_carried_wal,
     take_over_old_witness,
 )
+from flightmode.pki.app_certificates import replace_certificates_with_etcd_access
 from flightmode.pki.revocation import list_certified_apps
 from flightmode.provision.apply import Say, plan_all_hosts, run_plans
 from flightmode.provision.desired.desired_state import FENCE as FENCE_UNIT
@@ -156,8 +156,6 @@ async def provision(
         steps += await _generate_restored_locales(cluster_dir, planned, plans, report)
         steps += await databases.create_after_rollout(replaces_node=joins)
         await wait_until_serving(cluster_dir, planned.hosts, wait_s)
-    if {*cluster_dir.config.nodes, *cluster_dir.config.provision.apps} <= set(names):
-        steps += await close_etcd_to_apps(cluster_dir, wait_s=wait_s, report=report)
     done = list(zip(planned.hosts, plans, strict=True))
     rollout = Rollout(cluster_dir, done, wait_s, report, lost, replaces_node=joins, despite_findings=despite_findings)
     parts_steps = await finish_rollout(rollout)
@@ -332,6 +330,8 @@ async def _connect_and_plan(
         report(Caution("No database node could confirm that these passwords are the newest."))
     config, toml = cluster_dir.config, cluster_dir.path.absolute()
     keep = new_passphrase_warning(config, toml)
+    if {*config.nodes, *config.provision.apps} <= set(names):
+        replace_certificates_with_etcd_access(cluster_dir.home, config.provision.apps)
     hosts = [
         _add_files_to_host(build_desired_host(config, n, load_host_bundle(config, toml, n)), extra.get(n, ()))
         for n in names

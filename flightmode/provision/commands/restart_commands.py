@@ -2,11 +2,9 @@
 
 from shlex import quote
 
-from flightmode.model.hosts.durable_shell import render_durable_write
 from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
-from flightmode.provision.desired.systemd_units import PROGRAM
 
 TAKEN_OVER_S = 60
 """The time limit of a takeover.  The new proxy first finds the primary, which may take 15 s."""
@@ -60,39 +58,13 @@ def render_postgres_reload(wanted: DesiredHost) -> str:
     {{ export pid; {render_as_user(user, 'kill -HUP "$pid"')}; }}"""
 
 
-_REEXEC = (
-    "import os, pathlib, sys; own = pathlib.Path(__file__).read_text().split()[0][2:]; "
-    "sys.executable == own or os.execv(own, [own, *sys.argv])"
-)
-
-
-def render_python_reexec(script: str) -> str:
-    """A shell command that makes a release's script switch to that release's own Python.
-
-    The proxy of the first release starts its successor as `OLD/bin/python3 current/bin/flightmode`,
-    which imports the old release again.  The script is the only new file that it runs.  The line is
-    added here and not at installation, because the installed release may be an earlier one.
-    It takes the Python from the script's `#!` line: a resolved path would name no release where
-    /opt is a link.
-    """
-    line, path = quote(_REEXEC), quote(script)
-    edit = render_durable_write(f"cp -p {path} {path}~ && sed {quote(f'1a {_REEXEC}')} {path}", path)
-    return f"{{ grep -qxF {line} {path} || {edit}; }}"
-
-
 def proxy_takeover_command() -> str:
     """A shell command that ends when a proxy of the installed release is the service."""
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
-    begin = (
-        f'if [ "$(systemctl show --property=CanReload --value {PROXY})" = yes ]; '
-        f"then systemctl reload {PROXY}; "
-        f"else systemctl kill --kill-whom=main --signal=USR2 {PROXY}; fi"
-    )
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
     told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
     return (
-        f"{render_python_reexec(PROGRAM)} && "
-        f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
+        f'old="{main}" && systemctl reload {PROXY} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
         f"{{ echo '{told}' >&2; false; }}"
     )
 

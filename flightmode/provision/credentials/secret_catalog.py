@@ -23,13 +23,12 @@ from flightmode.pki.deputy_certificate_allowlist import ADMISSIONS
 from flightmode.pki.metrics_token import METRICS_TOKEN
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY
-from flightmode.pki.private_files import APPS_IN_ETCD
 from flightmode.pki.revoked_serials import REVOKED
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
 
 RENEWAL_RECORD: Final = "ca/renewal.json"
-NOT_SECRET: Final = (ADMISSIONS, APPS_IN_ETCD, CHANGES, CA_SECRET, CI_CERTIFICATES, RENEWALS, REVOKED)
+NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET, CI_CERTIFICATES, RENEWALS, REVOKED)
 """These files lie among the secrets, and open nothing."""
 
 

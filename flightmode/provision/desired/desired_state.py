@@ -27,7 +27,7 @@ from flightmode.model.web.staging_site import StagingSite
 from flightmode.pki.ci_certificate_allowlist import CI_CERTIFICATES
 from flightmode.pki.password_change_log import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH
-from flightmode.pki.private_files import APPS, APPS_IN_ETCD, BROWSER_CERTIFICATES, CLIENTS
+from flightmode.pki.private_files import APPS, BROWSER_CERTIFICATES, CLIENTS
 from flightmode.pki.revoked_serials import REVOKED
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
@@ -198,8 +198,6 @@ class HostBundle:
     """What `flightmode init` made for one host: paths below /etc/flightmode, and their content."""
 
     files: Mapping[str, bytes]
-    let_into_etcd: frozenset[str] = frozenset()
-    """Application hosts whose proxies still ask etcd for the leader, instead of the nodes."""
     retired: bytes | None = None
     """Certificates that etcd refuses; None: there is no such list."""
     entry: Mapping[str, bytes] = field(default_factory=dict)
@@ -250,7 +248,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     readers = tuple(each for each in (AGENT, STEWARD, PROXY) if each in units)
     brought = _bundle_files(bundle, Ownership(0o600, f"{user}:{user}"), readers)
     unwanted = tuple(f"{ETC}/secrets/{each}" for each in (*list_withheld_secrets(me.kind), *bundle.withheld))
-    rules = render_node_firewall(config, name, bundle.let_into_etcd).encode()
+    rules = render_node_firewall(config, name).encode()
     files = [
         *_revocation_list_file(bundle),
         *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
@@ -261,8 +259,6 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
         *(file for file in brought if file.path not in unwanted),
         *_copies_for_etcd(bundle),
     ]
-    if bundle.let_into_etcd:
-        files.append(DesiredFile(f"{ETC}/secrets/{APPS_IN_ETCD}", b"yes\n", Ownership(0o600, f"{user}:{user}")))
     kernel = _kernel_settings(config, database=database)
     if kernel:
         files.append(_build_sysctl_file(kernel))
@@ -390,7 +386,7 @@ def list_unwanted_files(host: DesiredHost) -> tuple[str, ...]:
     """The optional files that this host must not have."""
     optional = (entry_controller_settings.PAGE, entry_controller_settings.CERTIFICATE, OWN_HOOK, SECRET)
     paths = [f"{entry_controller_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
-    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN, HEARTBEAT_SECRET, APPS_IN_ETCD)]
+    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN, HEARTBEAT_SECRET)]
     paths += [f"{ETC}/{OWN_HOOK}", f"{ETC}/{LOGINS_FILE}"]
     kept = {file.path for file in host.files}
     return tuple(path for path in paths if path not in kept)

@@ -1,7 +1,7 @@
 """Renders the nftables rules of a node.  Pure."""
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from flightmode.config import Config
 from flightmode.model.cluster.member import NodeKind
@@ -10,14 +10,13 @@ _ADMITS = re.compile(r"saddr \{ (.*) \} (tcp|udp) dport \{ (.*) \} accept")
 _END = "  }\n}\n"
 
 
-def render_node_firewall(config: Config, name: str, let_into_etcd: Collection[str] = ()) -> str:
+def render_node_firewall(config: Config, name: str) -> str:
     """Open our ports only to the hosts that need them, and leave all other ports alone."""
     me = config.nodes[name]
     nodes = [node.host for node in config.nodes.values()]
     apps = [app.host for app in config.provision.apps.values()]
-    of_before = [app.host for name, app in config.provision.apps.items() if name in let_into_etcd]
     rules = [
-        render_allow_rules((me.etcd_client_port,), nodes + of_before),
+        render_allow_rules((me.etcd_client_port,), nodes),
         render_allow_rules((me.etcd_peer_port, me.heartbeat_port), nodes),
         render_allow_rules((me.heartbeat_port,), nodes, "udp"),
     ]

@@ -22,11 +22,3 @@ def test_it_refuses_a_foreign_certificate(command: str, tmp_path: Path) -> None:
     ran = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=100, check=False)
     assert ran.returncode != 0
     assert "is not signed by" in ran.stderr
-
-
-def test_an_older_proxy_that_reloads_learns_how_to_start_this_version() -> None:
-    """It logs the standard error of a reader that fails."""
-    argv = [sys.executable, "-m", "flightmode.daemon.proxy_config_reader", "flightmode.toml", "run"]
-    ran = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert ran.returncode == 1
-    assert "send SIGUSR2" in ran.stderr

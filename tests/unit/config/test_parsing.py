@@ -54,13 +54,12 @@ def test_addresses_are_urls_also_for_ipv6() -> None:
     assert api_url(config, "ams") == "https://10.0.0.1:8008"
 
 
-def test_a_proxy_asks_the_witness_first_and_etcd_last() -> None:
-    """The witness survives the loss of the primary's machine, and etcd may refuse the proxy."""
+def test_a_proxy_asks_the_witness_first_and_never_etcd() -> None:
+    """The witness survives the loss of the primary's machine."""
     config = parse_config(GOOD)
     first, *others = primary_lookup_urls(config)
     assert first == "https://[fd00::3]:8008"
-    assert others[:2] == [api_url(config, name) for name in ("ams", "fra")]
-    assert tuple(others[2:]) == etcd_endpoints(config)
+    assert others == [api_url(config, name) for name in ("ams", "fra")]
 
 
 def test_relative_paths_count_from_the_file_and_name_the_node() -> None:

@@ -4,7 +4,6 @@ A unit of an older release starts this one during an upgrade, and a colleague's 
 """
 
 import re
-import tomllib
 from pathlib import Path
 
 import flightmode
@@ -27,16 +26,13 @@ PROBED = {
     "parts/cache/rules/planned_stop.py": (),
 }
 """Each path, with the words that are searched in it.  Without them, this release would pass for an older one."""
-STARTED = {
-    "67b7881a": "daemon.api daemon.following daemon.rehearsal proxy.alone",
-    "e7cd0cbe": "daemon.cache daemon.entry daemon.fault_runner daemon.import_worker daemon.jobs daemon.major_trial "
-    "daemon.proxy_api_check daemon.staging_runner daemon.trial_start daemon.withdraw",
-    "0.2.0": "daemon.cache_proxy daemon.passphrase_worker daemon.proxy_config_reader "
-    "daemon.staging_cache daemon.staging_job process.send_files",
-    "340ce633": "daemon.etcd_guard",
-    "0.3.0": "daemon.stall_guard",
-}
-"""The modules for `python -m`, by the first release that uses them.  Commands also find `daemon.api` in `ps`."""
+STARTED = (
+    "daemon.api daemon.cache daemon.cache_proxy daemon.entry daemon.etcd_guard daemon.fault_runner "
+    "daemon.import_worker daemon.jobs daemon.major_trial daemon.passphrase_worker daemon.release_runner "
+    "daemon.staging_cache daemon.staging_job daemon.staging_runner daemon.stall_guard daemon.trial_start "
+    "daemon.withdraw process.send_files"
+)
+"""The modules that 0.3.0 and ce759504 start with `python -m`.  Commands also find `daemon.api` in `ps`."""
 
 
 def test_the_probed_paths_and_words_are_there() -> None:
@@ -45,14 +41,8 @@ def test_the_probed_paths_and_words_are_there() -> None:
 
 
 def test_the_started_modules_are_programs() -> None:
-    paths = [PACKAGE / f"{name.replace('.', '/')}.py" for names in STARTED.values() for name in names.split()]
+    paths = [PACKAGE / f"{name.replace('.', '/')}.py" for name in STARTED.split()]
     assert [path for path in paths if '\nif __name__ == "__main__":' not in path.read_text()] == []
-
-
-def test_the_script_imports_what_the_first_release_has_too() -> None:
-    """The proxy of eba9a44 runs this release's script with its own Python."""
-    project = tomllib.loads((PACKAGE.parent / "pyproject.toml").read_text())["project"]
-    assert project["scripts"]["flightmode"] == "flightmode.cli.main:run"
 
 
 def test_the_package_lists_its_pieces_where_they_are() -> None:

@@ -54,7 +54,7 @@ def test_an_applications_machine_is_never_rebooted() -> None:
     stale = frozenset({"flightmode-proxy.service"})
     (step,) = plan_os_upgrade(CONFIG, want("web"), OutdatedSoftware((), stale, reboot=True)).steps
     assert not step.reboots
-    assert "USR2" in step.command
+    assert "systemctl reload flightmode-proxy" in step.command
 
 
 def test_what_runs_old_files_restarts_in_the_order_of_a_boot_and_is_waited_for() -> None:

@@ -1,18 +1,15 @@
 """Tests which files of the operator's directory a host gets, and which certificates are refused."""
 
-import ssl
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 
 from flightmode.config import Config, parse_config
-from flightmode.daemon.factories import open_store
 from flightmode.errors import BundleMissing, CertificateInvalid
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import CertificateAuthority, app_certificates
-from flightmode.provision.desired.desired_state import list_unwanted_files
 from flightmode.provision.desired.nftables import render_node_firewall
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import list_expiry_warnings, load_host_bundle, new_passphrase_warning
@@ -135,41 +132,20 @@ def test_a_certificate_that_is_over_is_brought_to_nobody(toml: Path) -> None:
         list_expiry_warnings(config, toml, ["ams"])
 
 
-@pytest.mark.parametrize("is_admitted", [True, False])
-def test_a_node_writes_no_short_record_while_etcd_admits_an_application(toml: Path, is_admitted: bool) -> None:
-    config, home, path = config_of(toml), toml.parent, "/etc/flightmode/secrets/apps-in-etcd"
-    if is_admitted:
-        CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
-    host = build_desired_host(config, "wit", load_host_bundle(config, toml, "wit"))
-    assert (path in list_unwanted_files(host)) is not is_admitted
-    if path in {file.path for file in host.files}:
-        (home / Path(path).name).touch()
-    on_node = config.model_copy(update={"secrets": config.secrets.model_copy(update={"directory": home})})
-    store = open_store(on_node, "wit", lambda _: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-    assert (store.records._readers is None) is is_admitted
-
-
-def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_another(
-    toml: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """The application's proxy may run an older release, which asks etcd for the leader."""
+def test_an_application_s_certificate_from_the_cluster_s_ca_is_replaced_and_etcd_refuses_it(toml: Path) -> None:
+    """Version 0.1.0 issued such certificates, and a restore may begin with its directory."""
     config, home = config_of(toml), toml.parent
-    CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
-    first = (home / "apps/web/tls/client.crt").read_bytes()
-    assert flightmode(capsys, "init", home, "--renew").status == 0
-    before = load_host_bundle(config, toml, "ams")
-    assert (before.let_into_etcd, list(x509.load_der_x509_crl(before.retired or b""))) == ({"web"}, [])
-    of_before = (home / "apps/web/tls/client.crt").read_bytes()
-    assert "10.0.0.9 } tcp dport { 2379 }" in render_node_firewall(config, "ams", before.let_into_etcd)
-
-    app_certificates.reissue_without_etcd(home, "web")
-    assert flightmode(capsys, "init", home, "--renew").status == 0
+    certificate = home / "apps/web/tls/client.crt"
+    CertificateAuthority.load(home / "ca").issue_client("web").save(certificate.parent, "client")
+    old_serial = x509.load_pem_x509_certificate(certificate.read_bytes()).serial_number
+    app_certificates.replace_certificates_with_etcd_access(home, ["web"])
+    assert not app_certificates.has_etcd_access(home, "web")
+    replaced = certificate.read_bytes()
+    app_certificates.replace_certificates_with_etcd_access(home, ["web"])
+    assert certificate.read_bytes() == replaced
     after = load_host_bundle(config, toml, "ams")
-    assert after.let_into_etcd == frozenset()
-    assert "10.0.0.9 } tcp dport { 2379 }" not in render_node_firewall(config, "ams", after.let_into_etcd)
-    assert after.retired is not None
-    refused = {each.serial_number for each in x509.load_der_x509_crl(after.retired)}
-    assert refused == {x509.load_pem_x509_certificate(each).serial_number for each in (first, of_before)}
+    assert "10.0.0.9 } tcp dport { 2379 }" not in render_node_firewall(config, "ams")
+    assert [revoked.serial_number for revoked in x509.load_der_x509_crl(after.retired or b"")] == [old_serial]
     files = {file.path: file for file in build_desired_host(config, "ams", after).files}
     unit = files["/etc/systemd/system/flightmode-etcd.service"].content.decode()
     assert "--client-crl-file=/etc/flightmode/etcd-tls/retired.crl" in unit

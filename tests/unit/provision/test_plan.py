@@ -446,7 +446,7 @@ def test_a_proxy_s_clients_go_over_to_the_new_one_unless_it_listens_elsewhere() 
     host = want("web")
     old = replace(done(host), release="0.0.9-old")
     (*_, last) = planned("web", old).steps
-    assert "USR2" in last.command
+    assert "systemctl reload flightmode-proxy" in last.command
     (*_, last) = planned("web", replace(old, listeners={})).steps
     assert last.title == "restart flightmode-proxy.service on its new port"
     begun = [words for words in last.command.split(" && ") if "start" in words]

@@ -2,8 +2,6 @@
 
 import os
 import subprocess
-import sys
-import venv
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -13,7 +11,6 @@ from flightmode.machine.processes import inspect_installation
 from flightmode.model.hosts.host_process_releases import HostProcess
 from flightmode.provision import facts_with_parts
 from flightmode.provision.apt_upgrade import render_stale_units_script
-from flightmode.provision.commands.restart_commands import render_python_reexec
 from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
 from flightmode.provision.facts.probe_process_releases import (
     HostProcesses,
@@ -146,27 +143,3 @@ def test_the_release_of_the_fence_is_known_where_opt_is_a_link(tmp_path: Path) -
     host.starts(20, FENCE, program, "--socket", "x")
     (tmp_path / "proc" / "20" / "exe").symlink_to(f"/disk{program}")
     assert host.runs(look).stdout == f"fence {program}\n"
-
-
-def test_the_script_of_a_release_leaves_an_old_interpreter(tmp_path: Path) -> None:
-    """/opt is a link to another disk here: the process must still name its release below /opt."""
-    opt = tmp_path / "opt"
-    (tmp_path / "disk").mkdir()
-    opt.symlink_to(tmp_path / "disk")
-    old, new = opt / "old", opt / "new"
-    for home in (old, new):
-        venv.create(home, symlinks=True)
-    (opt / "current").symlink_to(new)
-    program = opt / "current" / "bin" / "flightmode"
-    program.write_text(f"#!{new}/bin/python3\nimport sys\nprint(sys.prefix, *sys.argv[1:])\n")
-    program.chmod(0o755)
-
-    def says(*argv: object) -> str:
-        return subprocess.check_output([*map(str, argv), "proxy"], text=True, timeout=60)
-
-    assert says(old / "bin" / "python3", program) == f"{old} proxy\n", "the fault"
-    for _ in range(2):
-        subprocess.run(["sh", "-c", render_python_reexec(str(program))], check=True)
-    assert program.read_text().count("execv") == 1
-    for way in ((old / "bin" / "python3", program), (program,), (sys.executable, program)):
-        assert says(*way) == f"{new} proxy\n"

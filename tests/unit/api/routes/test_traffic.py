@@ -82,16 +82,13 @@ async def test_causes_expire() -> None:
     assert node.inbox.current_evidence().causes == HarmCauses()
 
 
-async def test_the_report_of_an_old_proxy_counts_and_an_old_steward_reads_a_new_one() -> None:
+async def test_waiting_clients_are_listed_until_their_report_is_old() -> None:
     node = Node(ExpectedReporters())
-    old = {"turned_away": 5, "waits_s": 0.0, "served": True, "why": "too many clients"}
-    assert await node.post("/clients", old) == 204
-    assert await node.verdict() == "hurt"
-    assert (await node.get("/clients")).json["proxies"] == [{"proxy": "web", "ago_s": 0, **old}]
-    node.now_s += 31
-    assert await node.verdict() == "served"
     await node.post("/traffic", {"traffic": asdict(WAITING)})
-    assert (await node.get("/clients")).json["proxies"][0]["waits_s"] == 20
+    (listed,) = (await node.get("/clients")).json["proxies"]
+    assert (listed["proxy"], listed["waits_s"], listed["turned_away"]) == ("web", 20, 0)
+    node.now_s += 31
+    assert (await node.get("/clients")).json == {"proxies": []}
 
 
 async def test_a_node_learns_of_a_proxy_from_another_but_keeps_its_own_newer_report() -> None:

@@ -41,7 +41,7 @@ PAGES = ("", "desk", "openapi.json", "requests/{id}", "acknowledge/{link}")
 PAGES += ("dashboard", "dashboard/now", "dashboard/static/{name}")
 STATE = ("status", "primary", "replica", "health", "metrics", "history", "why", "backups")
 STRANGER = {f"GET /{each}" for each in (*PAGES, *STATE)} | {"POST /acknowledge/{link}"}
-REPORTS = {"POST /traffic", "POST /clients", "POST /planned-stop", "POST /drills/writer"}
+REPORTS = {"POST /traffic", "POST /planned-stop", "POST /drills/writer"}
 DEPUTY = {
     *("GET /first-aid", "POST /first-aid", "GET /entry", "GET /jobs"),
     *("GET /alerts", "GET /deeds", "GET /consumers", "POST /alerts/acknowledge"),
@@ -204,8 +204,6 @@ async def test_deep_or_odd_json_is_a_400_everywhere(body: bytes) -> None:
     [
         ("/fly", {"until_wall_s": float("inf")}),
         ("/fly", {"until_wall_s": 1e15}),
-        ("/clients", {"turned_away": 1, "waits_s": float("inf"), "served": True}),
-        ("/clients", {"turned_away": 10**400, "waits_s": 1.0, "served": True}),
         ("/traffic", {"traffic": {"pools": [{"database": "", "user": "", "slow": 10**400}]}}),
         ("/traffic", {"traffic": {"probed": {"failing_s": "nan"}}}),
         ("/v3/watch", build_watch_request(keys.cluster_prefix("main"), 10**30)),

@@ -77,7 +77,7 @@ def test_new_authorities_may_stop_anywhere_and_the_nodes_still_admit_the_operato
 def test_an_application_gets_its_new_ca_before_its_certificate(toml: Path, room: Path) -> None:
     home = toml.parent
     CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
-    for each in copy_after_each_rename(toml, room, lambda: app_certificates.reissue_without_etcd(home, "web")):
+    for each in copy_after_each_rename(toml, room, lambda: app_certificates.renew_app_certificate(home, "web")):
         check_all_pairs(each)
 
 

@@ -74,7 +74,7 @@ def test_an_application_s_way_into_etcd_stays_short_and_is_all_revoked(here: Clu
     second = read_certificate(tls / "client.crt")
     assert check_certificate(tls, "client").days_left <= 825
     replace_short_certificates(here, print)
-    app_certificates.reissue_without_etcd(here.home, "web")
+    app_certificates.renew_app_certificate(here.home, "web")
     listed = x509.load_der_x509_crl(update_revocation_list(here.home) or b"")
     assert {each.serial_number for each in listed} == {first.serial_number, second.serial_number}
 

@@ -1,33 +1,18 @@
 """`flightmode upgrade`: what comes first, what its plan shows, and what it says in the end."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import pytest
 
 from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.model.hosts.host_process_releases import HostProcess
 from flightmode.operations.checks.verify_running_releases import list_release_warnings
-from flightmode.operations.rollout.close_etcd_to_apps import find_reasons_to_keep_etcd
-from flightmode.operations.upgrade_release_or_os import plan_proxy_takeovers
-from flightmode.provision.desired.desired_state import AGENT, FENCE, PROXY
+from flightmode.provision.desired.desired_state import FENCE, PROXY
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.plan import HostPlan, ProvisionStep, summarize_plans
-from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.plan_setup import BARE, planned, titles, want
+from tests.unit.provision.plan_setup import BARE, planned, titles
 
 OLD_PROXY = HostProcess(PROXY, "proxy", "one")
-
-
-@pytest.mark.parametrize(
-    ("agent", "installed", "first"),
-    [("two", "two", ["web"]), ("three", "two", ["web"]), ("one", "two", []), ("two", "one", [])],
-)
-def test_only_a_proxy_that_an_upgrade_left_behind_is_replaced_before_the_nodes(
-    agent: str, installed: str, first: list[str]
-) -> None:
-    node = HostProcesses(agent, (HostProcess(AGENT, "agent", agent),))
-    plans = plan_proxy_takeovers({"ams": node, "web": HostProcesses(installed, (OLD_PROXY,))})
-    assert [each.name for each in plans] == first
 
 
 def plan(name: str, *steps: str) -> HostPlan:
@@ -67,43 +52,3 @@ def test_processes_that_may_stay_behind_are_named() -> None:
     fence, proxy = list_release_warnings(running, "two", ["fence"], "flightmode upgrade")
     assert fence == "ams: its fence still runs one. To replace it: flightmode upgrade"
     assert proxy.startswith("web: a proxy of one still serves clients")
-
-
-@dataclass
-class Web:
-    """An application's machine that gives these answers."""
-
-    processes: str
-    nodes: RemoteCommandResult
-
-    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
-        if "pids_of" in command:
-            return RemoteCommandResult(0, f"installed /opt/flightmode/two\n{self.processes}", "")
-        return self.nodes
-
-
-NEW = f"process {PROXY} 1 /opt/flightmode/two/bin/python3\n"
-REACHES = RemoteCommandResult(0, "end\n", "")
-
-
-@pytest.mark.parametrize(
-    ("web", "said"),
-    [
-        (Web(f"{NEW}end", REACHES), None),
-        (Web(f"{NEW}{NEW.replace(' 1 ', ' 0 ')}end", REACHES), "an old proxy still has clients"),
-        (Web(f"{NEW.replace('two', 'one')}end", REACHES), "its proxy runs one, not two"),
-        (Web(f"unknown {PROXY}\nend", REACHES), "the release of its proxy is unknown"),
-        (Web(NEW, REACHES), "the release of its proxy is unknown"),
-        (
-            Web(f"{NEW}end", RemoteCommandResult(1, "", "No module")),
-            "it is unknown whether it reaches the nodes",
-        ),
-        (
-            Web(f"{NEW}end", RemoteCommandResult(0, "wit is silent\nend\n", "")),
-            "wit is silent. Make sure",
-        ),
-    ],
-)
-async def test_etcd_stays_open_for_the_real_reason(web: Web, said: str | None) -> None:
-    found = await find_reasons_to_keep_etcd(web, want("web"), within_s=0)
-    assert [each[: len(said or "")] for each in found] == ([] if said is None else [said])

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.model.hosts.durable_shell import render_flushed
 from flightmode.operations import upgrade_release_or_os as upgrade
 from flightmode.operations.checks import verify_running_releases
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
@@ -16,7 +15,7 @@ from flightmode.operations.local.progress_events import Caution, Report, ignore_
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.pki import CertificateAuthority, app_certificates, check_certificate
 from flightmode.provision.desired.desired_state import DesiredHost
-from flightmode.provision.plan import HostPlan, proxy_takeover_step
+from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteCommandResult
 
@@ -26,7 +25,7 @@ PROCESSES = {"ams": (*NODE, "fence"), "fra": (*NODE, "fence"), "wit": NODE, "web
 
 @dataclass
 class Host:
-    """A host that lists its processes, and whose proxy can be replaced."""
+    """A host that lists its processes."""
 
     runs: dict[str, str]
     """The release of each process."""
@@ -34,9 +33,6 @@ class Host:
     reaches_store: bool = True
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
-        if command == render_flushed(proxy_takeover_step().command):
-            self.runs["proxy"] = self.installed
-            return RemoteCommandResult(0, "", "")
         if "flightmode-wal list" in command and not self.reaches_store:
             return RemoteCommandResult(1, "", "no answer within 5s")
         lines = [f"installed /opt/flightmode/{self.installed}"]
@@ -53,7 +49,6 @@ class Cluster:
 
     cluster_dir: ClusterDir
     hosts: dict[str, Host]
-    proxy_when_rolling: list[str] = field(default_factory=list)
     days_when_rolling: list[int] = field(default_factory=list)
 
     @asynccontextmanager
@@ -66,7 +61,6 @@ class Cluster:
         """Each node still has its address."""
 
     async def roll(self, *, primary_last: bool) -> int:
-        self.proxy_when_rolling.append(self.hosts["web"].runs["proxy"])
         self.days_when_rolling.append(
             round(check_certificate(self.cluster_dir.home / "nodes/wit/tls", "node").days_left)
         )
@@ -119,10 +113,3 @@ async def test_long_certificates_come_with_the_one_round_of_restarts(cluster: Cl
     CertificateAuthority.load(home / "ca").issue_node("wit", (), days=825).save(home / "nodes/wit/tls", "node")
     await cluster.upgrade()
     assert cluster.days_when_rolling == [3653]
-
-
-@pytest.mark.slow
-async def test_it_replaces_a_stranded_proxy_before_the_nodes_and_succeeds(cluster: Cluster) -> None:
-    cluster.hosts["web"].runs["proxy"] = "old"
-    assert await cluster.upgrade() == 1
-    assert cluster.proxy_when_rolling == ["new"]

@@ -13,7 +13,6 @@ from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError, HostUnreachable, RequestUnfinished, StepFailed
 from flightmode.model.monitoring.status import Status
 from flightmode.provision.commands.restart_commands import NOT_YET, TAKEN_OVER_S
-from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, agent_restart_step, proxy_takeover_step
 from flightmode.provision.rollout.host_restart_order import (
     list_new_problems,
@@ -232,7 +231,7 @@ def test_a_machine_that_is_just_coming_is_not_waited_for() -> None:
 SYSTEMCTL = """#!/bin/sh
 case "$1" in
     show) cat "$HERE/pid" ;;
-    kill) [ "$HEIR" = none ] || echo 2 > "$HERE/pid" ;;
+    reload) [ "$HEIR" = none ] || echo 2 > "$HERE/pid" ;;
 esac
 """
 
@@ -244,8 +243,7 @@ def test_a_proxy_s_step_ends_when_another_one_is_the_service_or_says_that_none_i
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
     (tmp_path / "pid").write_text("1\n")
-    (tmp_path / "flightmode").write_text("#!/usr/bin/python3\n")
-    command = proxy_takeover_step().command.replace(PROGRAM, str(tmp_path / "flightmode"))
+    command = proxy_takeover_step().command
     assert f"timeout {TAKEN_OVER_S} " in command
     within_s = 1 if heir == "none" else WAIT_S
     told = subprocess.run(
