@@ -9,7 +9,6 @@ so the outcome of each recovery is compared with that plan.
 """
 
 import asyncio
-import shlex
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -40,6 +39,7 @@ from flightmode.model.backups.backup_archive import (
 )
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import render_history_file
+from flightmode.shell_template import sh
 
 _PAUSES_S: Final = (0.5, 2.0, 5.0)
 """The pauses before each retry of a download.  A busy storage refuses for a moment, and an upload may lag."""
@@ -486,7 +486,7 @@ def _target_unreached_error(
     if all(outcome.last_commit_wall_s <= backup.ended_wall_s for backup in plan.backups):
         advice = "The backup was still running then, so only an older backup can restore that moment"
     else:
-        advice = f"To get the data of that moment, use --at {shlex.quote(last_commit)}"
+        advice = f"To get the data of that moment, use {sh(t'--at {last_commit}')}"
     if plan.next_wall_s is not None:
         next_branch_start = _format_local_time(ceil(plan.next_wall_s))
         advice += (

@@ -11,12 +11,12 @@ from typing import Final
 from flightmode.backups.rules.time_parsing import format_full_time
 from flightmode.cli.incident_report import story_to_json
 from flightmode.cli.output import out, print_json
-from flightmode.errors import shell_quote
 from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.history.bundle.archive import create_bundle
 from flightmode.parts.history.rules.incident_summary import IncidentSummary
 from flightmode.parts.history.rules.postmortem import render_postmortem
+from flightmode.shell_template import sh
 
 _MARGIN_S: Final = 3600.0
 
@@ -59,4 +59,4 @@ async def write_incident_bundle(
     for what, why in packed.missing.items():
         out.print(f"missing: {what}: {why}", style="yellow")
     out.print(f"The bundle is {packed.path}. It still has addresses and names: read it first.")
-    out.print(f"\nnext: tar -xzf {shell_quote(packed.path)}")
+    out.print(f"\nnext: {sh(t'tar -xzf {packed.path}')}")

@@ -1,7 +1,6 @@
 """Prints what `flightmode init` has guessed, and what to type next."""
 
 from collections.abc import Iterator
-from shlex import quote
 
 from flightmode.cli.output import out, print_json
 from flightmode.config.derived.derive_entry_site import DNS_SECRET, site_of
@@ -13,6 +12,7 @@ from flightmode.operations.local.config_file import list_nearby_configs
 from flightmode.parts.app.operations.init_options import SECRETS_FILE
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.django import RETRY_MIDDLEWARE
+from flightmode.shell_template import sh
 
 
 def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, is_renewal: bool, json: bool) -> None:
@@ -91,10 +91,10 @@ def _list_app_next_steps(made: NewClusterDir, found: ProjectDescription) -> Iter
 def _list_dns_next_steps(made: NewClusterDir) -> Iterator[str]:
     site, dns = site_of(made.config), made.config.entry.dns
     if site is not None and dns.provider:
-        path = quote(str(made.path.parent / "secrets" / DNS_SECRET))
+        path = made.path.parent / "secrets" / DNS_SECRET
         yield (
             f"Save your token of {dns.provider} for the zone {', '.join(dns.zones)}: "
-            f"(umask 077; echo YOUR-TOKEN > {path})"
+            f"{sh(t'(umask 077; echo YOUR-TOKEN > {path})')}"
         )
     elif site is not None:
         yield (
@@ -119,11 +119,11 @@ def _list_safety_steps(made: NewClusterDir) -> Iterator[str]:
     if backup.kind is None and backup.required:
         yield f"Say where backups go, in a table [backup] at the end of {made.path}: flightmode explain backup"
     if paths := list_missing_key_files(made.config, made.path.parent):
-        files = " and ".join(quote(str(path)) for path in paths)
+        files = " and ".join(sh(t"{path}") for path in paths)
         yield f"Save the access key of the bucket {backup.bucket} in {files}, with mode 0600."
     yield f"Say who gets alerts: flightmode people add owner{_format_config_option(made)}"
 
 
 def _format_config_option(made: NewClusterDir) -> str:
     is_found = [each.resolve() for each in list_nearby_configs()] == [made.path.resolve()]
-    return "" if is_found else f" --config {quote(str(made.path))}"
+    return "" if is_found else sh(t" --config {made.path}")

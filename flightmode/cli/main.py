@@ -15,6 +15,7 @@ from flightmode.cli.exit_status import CommandExit, choose_failure_status
 from flightmode.cli.operator_machine import find_operator_machine
 from flightmode.cli.verbs import LazyVerbGroup
 from flightmode.errors import FlightmodeError, HostUnreachable, StepFailed, UnexpectedError
+from flightmode.shell_template import sh
 from flightmode.signals import reset_signals
 from flightmode.version import version_with_commit
 
@@ -108,7 +109,7 @@ def _add_config_to_hint(hint: str, words: Sequence[str]) -> str:
     for word in hint.split()[1:]:
         command = getattr(command, "commands", {}).get(word, command)
     takes_it = any("--config" in each.opts for each in command.params)
-    return f"{hint} --config {shlex.quote(path)}" if takes_it else hint
+    return sh(t"{hint:raw} --config {path}") if takes_it else hint
 
 
 def _find_config_argument(words: Sequence[str]) -> str:

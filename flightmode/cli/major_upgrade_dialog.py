@@ -11,12 +11,13 @@ import typer
 from flightmode.cli.exit_status import DONE_IN_PART
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import NotConfirmed, shell_quote
+from flightmode.errors import NotConfirmed
 from flightmode.operations.backups.list_and_request import WaitClock
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.major_upgrade.downtime_and_rollback_messages import DowntimeForecast, describe_rollback
 from flightmode.operations.major_upgrade.remote_node_calls import MajorUpgradeNodes, MajorUpgradeState
 from flightmode.operations.major_upgrade.upgrade import MajorUpgradeCommand, MajorUpgradeResult
+from flightmode.shell_template import sh
 
 
 def build_upgrade_command(cluster_dir: ClusterDir, major: int, *, wait_s: float, json: bool) -> MajorUpgradeCommand:
@@ -28,7 +29,7 @@ def build_upgrade_command(cluster_dir: ClusterDir, major: int, *, wait_s: float,
 def show_plan(command: MajorUpgradeCommand, give_up_after_s: float | None, *, json: bool) -> None:
     """Check and rehearse, and print what the upgrade would cost."""
     found = asyncio.run(command.plan())
-    start = f"flightmode upgrade --postgres {command.major} --config {shell_quote(command.cluster_dir.path)}"
+    start = sh(t"flightmode upgrade --postgres {command.major} --config {command.cluster_dir.path}")
     if isinstance(found, MajorUpgradeState):
         if json:
             print_json({"begun": True, **asdict(found)})
@@ -55,7 +56,7 @@ def run_major_upgrade(command: MajorUpgradeCommand, give_up_after_s: float | Non
         err.print("Done in part. Queries may get other answers until you have seen to these:")
         for each in left:
             err.print(f"- {each}")
-        err.print(f"Then delete their list: rm {shell_quote(command.todo_path)}")
+        err.print(f"Then delete their list: {sh(t'rm {command.todo_path}')}")
         raise typer.Exit(DONE_IN_PART)
 
 
@@ -77,7 +78,7 @@ def _show_outcome(done: MajorUpgradeResult, took_s: float, left: list[str], *, j
         out.print(
             f"{describe_rollback(upgrade.old_major)} On fresh machines, with postgres_major = "
             f"{upgrade.old_major}: flightmode provision --from-backup --backups-of "
-            f"{shell_quote(done.old_backups)}"
+            f"{sh(t'{done.old_backups}')}"
         )
 
 

@@ -1,6 +1,5 @@
 """Shows what a restore of tables has brought back, and what is missing."""
 
-import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
@@ -12,6 +11,7 @@ from flightmode.cli.terminal import is_wrapping_enabled, out
 from flightmode.model.text.plural import format_count
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
+from flightmode.shell_template import sh
 
 
 def tables_json(outcomes: Sequence[TableRestoreOutcome]) -> dict[str, object]:
@@ -59,4 +59,4 @@ def _format_outcome(outcome: TableRestoreOutcome) -> Iterator[str]:
         yield f"as a superuser in the database {outcome.database}."
         if (operator := find_operator_machine()) is not None:
             config = ["--config", operator.config] if operator.config else []
-            yield f"To open it: {shlex.join(['flightmode', 'psql', '--superuser', outcome.database, *config])}"
+            yield f"To open it: {sh(t'flightmode psql --superuser {[outcome.database, *config]}')}"

@@ -28,6 +28,7 @@ from flightmode.errors import ConfigInvalid
 from flightmode.model.hosts.machine_login import split_logins_from_hosts
 from flightmode.model.text.pasted_values import clean_settings
 from flightmode.model.text.printable import escape_unprintable
+from flightmode.shell_template import sh
 
 _DEEPEST: Final = 16
 """Deeper than any setting, and far from the depth at which JSON's encoder and parser give up."""
@@ -107,7 +108,7 @@ def _date_to_text(value: object) -> str:
 def _build_invalid_error(name: str, problems: Iterable[ConfigProblem]) -> ConfigInvalid:
     ordered = sorted(problems, key=lambda each: (each.line or 0, each.path))
     told = tuple(dict.fromkeys(str(each) for each in ordered))
-    return ConfigInvalid(name, told, hint=f"sensible-editor {name}")
+    return ConfigInvalid(name, told, hint=sh(t"sensible-editor {name}"))
 
 
 def _problem_from_pydantic(detail: ErrorDetails, numbers: dict[Path, int]) -> ConfigProblem:

@@ -19,7 +19,7 @@ from flightmode.config import Config
 from flightmode.config.rules.parameter_units import unit_value_problem
 from flightmode.daemon.factories import archive_config, second_archive_config
 from flightmode.daemon.fence_launcher import find_fence_binary
-from flightmode.errors import ConfigInvalid, FlightmodeError, shell_quote
+from flightmode.errors import ConfigInvalid, FlightmodeError
 from flightmode.health.expiry_checks import judge_certificate
 from flightmode.health.finding import Finding, Level, advise, alarm, confirm
 from flightmode.health.flight_advice import advise_on_old_versions, judge_key_risk
@@ -40,6 +40,7 @@ from flightmode.process.secrets_unix_group import find_node_group
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.provision.checks.postgres_settings_check import build_dry_run
 from flightmode.provision.credentials.distribute_node_secrets import list_withheld_secrets
+from flightmode.shell_template import sh
 
 _STORAGE_S: Final = 20.0
 
@@ -114,12 +115,12 @@ def check_setting_values(place: ClusterDir) -> Iterator[Finding]:
         wrong = unit_value_problem(name, value)
         if wrong is not None:
             text = f"postgres.parameters.{name}: {value!r} is {wrong}"
-            yield alarm(text, f"sensible-editor {shell_quote(place.path)}")
+            yield alarm(text, sh(t"sensible-editor {place.path}"))
 
 
 def check_postgres_starts(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that this machine's PostgreSQL would start with its settings."""
-    config, edit = place.config, f"sensible-editor {shell_quote(place.path)}"
+    config, edit = place.config, sh(t"sensible-editor {place.path}")
     if config.nodes[node].kind is NodeKind.WITNESS:
         return
     try:
@@ -157,7 +158,7 @@ def check_system_user(place: ClusterDir, node: str) -> Iterator[Finding]:
         return
     if entry.pw_uid == 0:
         text = f"the user {name!r} is root; PostgreSQL never runs as root"
-        yield alarm(text, f"sensible-editor {shell_quote(place.path)}")
+        yield alarm(text, sh(t"sensible-editor {place.path}"))
     else:
         yield confirm(f"PostgreSQL runs as {name}")
 
@@ -169,17 +170,17 @@ def check_data_directory(place: ClusterDir, node: str) -> Iterator[Finding]:
         return
     parent = place.node_locations(node).data_dir.parent
     if not parent.is_dir():
-        yield alarm(f"{parent} does not exist", f"mkdir -p {shell_quote(parent)}")
+        yield alarm(f"{parent} does not exist", sh(t"mkdir -p {parent}"))
         return
     free = shutil.disk_usage(parent)
     found = judge_free_space(node, free.free / free.total)
     # A node with a nearly full disk can still start, so the command does not fail.
     level = Level.WARNING if found.is_concern else Level.OK
-    yield replace(found, level=level, what=f"{parent}: {found.what}", remedy=f"df -h {shell_quote(parent)}")
+    yield replace(found, level=level, what=f"{parent}: {found.what}", remedy=sh(t"df -h {parent}"))
     data_dir = place.node_locations(node).data_dir
     if data_dir.is_dir() and data_dir.stat().st_mode & 0o077:
         text = f"{data_dir} is accessible to other users: PostgreSQL would not start"
-        yield alarm(text, f"chmod 700 {shell_quote(data_dir)}")
+        yield alarm(text, sh(t"chmod 700 {data_dir}"))
 
 
 def check_hosts_resolve(place: ClusterDir, node: str) -> Iterator[Finding]:

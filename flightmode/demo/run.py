@@ -33,8 +33,9 @@ from flightmode.demo.load.lost_commit_check import check_ledger
 from flightmode.demo.load.proxied_workload import ProxiedWorkload, summarize_errors
 from flightmode.demo.restore_dropped_table import drop_and_restore
 from flightmode.demo.undo_wrong_update import MISTAKE, update_and_undo
-from flightmode.errors import ProgramMissing, RehearsalFailed, shell_quote
+from flightmode.errors import ProgramMissing, RehearsalFailed
 from flightmode.model.text.plural import format_count
+from flightmode.shell_template import sh
 
 CLIENTS = 16
 HOSTS = (*NODES, APP)
@@ -181,8 +182,9 @@ def _print_kept_lab_help(console: Console, lab: Lab, typed: str) -> None:
     run_id = record_for_directory(lab.scratch_dir).run_id
     # What root made through sudo is root's.
     sudo = "sudo " if "SUDO_USER" in os.environ else ""
-    print_unwrapped(console, f"kept: {typed} status --config {shell_quote(toml)}")
-    print_unwrapped(console, f"rehearse failures on it: {sudo}{typed} drill --all --config {shell_quote(toml)}")
+    print_unwrapped(console, f"kept: {sh(t'{typed:raw} status --config {toml}')}")
+    drill = sh(t"{sudo:raw}{typed:raw} drill --all --config {toml}")
+    print_unwrapped(console, f"rehearse failures on it: {drill}")
     print_unwrapped(console, f"remove it, and nothing else: {sudo}{typed} demo --remove {run_id}")
 
 

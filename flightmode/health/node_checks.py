@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from flightmode.errors import hint_for_message, shell_quote
+from flightmode.errors import hint_for_message
 from flightmode.errors.base import read_code
 from flightmode.errors.node_reports import HeartbeatsMissing, StandbyWasAhead
 from flightmode.health import finding_codes as lacks
@@ -16,6 +16,7 @@ from flightmode.model.cluster.member import NO_FENCE, MemberRecord, NodeKind
 from flightmode.model.postgres.old_data import DISK_ALARM_FREE
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.text.format_duration import humanize_duration
+from flightmode.shell_template import sh
 
 _SCARCE = 0.2
 _CLOCK_S = 5.0
@@ -123,8 +124,7 @@ def check_file_access(facts: HealthFacts) -> Iterator[Finding]:
             f"on {member.name}, the user {files.user} can't read or write {names}: "
             "such a file can make a rewind, a new copy or a backup fail"
         )
-        roots = " ".join(map(shell_quote, files.roots))
-        remedy = f"chown -R {shell_quote(f'{files.user}:')} {roots} && chmod -R u+rwX {roots}"
+        remedy = sh(t"chown -R {files.user}: {files.roots} && chmod -R u+rwX {files.roots}")
         yield lacks.FilesInaccessible.build_finding(text, member.name, remedy)
 
 

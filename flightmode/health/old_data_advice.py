@@ -1,11 +1,11 @@
 """Names the replaced data directories.  They are no finding until they fill a disk.  Pure."""
 
-import shlex
 from collections.abc import Iterator
 
 from flightmode.model.monitoring.status import Status
 from flightmode.model.postgres.old_data import AHEAD_SUFFIX
 from flightmode.model.text.format_duration import humanize_duration
+from flightmode.shell_template import sh
 
 
 def advise_on_old_data(status: Status) -> Iterator[str]:
@@ -18,7 +18,7 @@ def advise_on_old_data(status: Status) -> Iterator[str]:
             elif each.expires_wall_s is None:
                 fate = (
                     "It may have commits that no other copy has. "
-                    f"If you don't need them, type on {node.name}: rm -r {shlex.quote(each.path)}"
+                    f"If you don't need them, type on {node.name}: {sh(t'rm -r {each.path}')}"
                 )
             else:
                 fate = f"It will be deleted in {humanize_duration(max(each.expires_wall_s - status.wall_s, 60))}"

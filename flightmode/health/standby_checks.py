@@ -10,6 +10,7 @@ from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHI
 from flightmode.model.cluster.view import JobKind
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.text.plural import format_count, join_first_names
+from flightmode.shell_template import sh
 
 _REPLAY_BYTES = 128 << 20
 """About a second's work."""
@@ -88,7 +89,7 @@ def check_extension_libraries(facts: HealthFacts) -> Iterator[Finding]:
                 f"{member.name} is missing the library {library}, which the database "
                 f"{database.strip('()')} uses: queries that need it fail there"
             )
-            remedy = f"apt-get install {_guess_debian_package(library, facts.policy.pg_major)}"
+            remedy = sh(t"apt-get install {_guess_debian_package(library, facts.policy.pg_major)}")
             yield lacks.LibraryMissing.build_finding(text, member.name, remedy)
         if newer := member.readiness.newer_extensions:
             text = f"{member.name} has only an older version of {newer}: queries may fail there"
@@ -98,7 +99,7 @@ def check_extension_libraries(facts: HealthFacts) -> Iterator[Finding]:
 def _guess_debian_package(library: str, major: int) -> str:
     """Debian's package of an extension, as far as its library's name tells."""
     name = library.rpartition("/")[2].removesuffix(".so").replace("_", "-")
-    return _PACKAGES.get(name, f"postgresql-{{major}}-{name}").format(major=major)
+    return _PACKAGES[name].format(major=major) if name in _PACKAGES else f"postgresql-{major}-{name}"
 
 
 def check_settings_match(facts: HealthFacts) -> Iterator[Finding]:

@@ -1,13 +1,13 @@
 """The command that renews an invalid certificate."""
 
 import os
-import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from flightmode.errors import CertificateInvalid
+from flightmode.shell_template import sh
 
 RENEWAL: Final = "flightmode certs renew"
 """It must run on the operator's machine, where `ca/` is."""
@@ -23,5 +23,5 @@ def add_renewal_hint(toml: Path) -> Iterator[None]:
         yield
     except CertificateInvalid as wrong:
         if wrong.hint_text in (wrong.hint, RENEWAL) and os.path.exists(toml.parent / "ca" / "ca.key"):
-            wrong.hint_text = f"{RENEWAL} --config {shlex.quote(str(toml))}"
+            wrong.hint_text = sh(t"{RENEWAL:raw} --config {toml}")
         raise

@@ -10,7 +10,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from flightmode.config.derived.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
-from flightmode.errors import SocketDirUnusable, shell_quote
+from flightmode.errors import SocketDirUnusable
+from flightmode.shell_template import sh
 
 
 def check_socket_dir(directory: Path, port: int) -> None:
@@ -28,7 +29,7 @@ def check_socket_dir(directory: Path, port: int) -> None:
     why = f"the user {user} can't write in {there}"
     if not _is_safe_to_chown(directory, there):
         raise _unusable_dir_error(directory, why)
-    hint = f"sudo install -d -m 0755 -o {user} {shell_quote(directory)}"
+    hint = sh(t"sudo install -d -m 0755 -o {user} {directory}")
     raise SocketDirUnusable(f"proxy.socket_dir is {directory}, but {why}", hint=hint)
 
 

@@ -9,7 +9,6 @@ import asyncio
 import base64
 import os.path
 import re
-import shlex
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
@@ -25,6 +24,7 @@ from flightmode.remote.ssh_login import SshLogin
 from flightmode.remote.ssh_master import SILENT_LINK_S, SshMaster
 from flightmode.remote.ssh_pool import open_master
 from flightmode.remote.ssh_session import KILLED, PRINT_MARKS, SshSession
+from flightmode.shell_template import sh
 
 __all__ = ["SshHost", "SshLogin"]
 
@@ -99,7 +99,7 @@ class SshHost:
 
         With `reports_signal`, the status after a signal is 128 plus its number.
         """
-        parent = f"sh -c {shlex.quote(_REPORT_SIGNAL)} sh " if reports_signal else ""
+        parent = sh(t"sh -c {_REPORT_SIGNAL} sh ") if reports_signal else ""
         script = f"exec {RUN_COMMAND}" if on_terminal else f"{PRINT_MARKS}; exec {RUN_COMMAND}"
         line = f"exec {parent}{self._sudo}{build_sh_call(script, command)}"
         try:
@@ -114,17 +114,18 @@ class SshHost:
         return session
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
-        draft, directory = shlex.quote(f"{path}.flightmode-new"), shlex.quote(os.path.dirname(path))
-        write = (
-            f"umask 077 && cat > {draft} && "
+        draft = f"{path}.flightmode-new"
+        move = render_durable_move(sh(t"{draft}"), sh(t"{path}"))
+        write = sh(
+            t"umask 077 && cat > {draft} && "
             # A lost link looks like the end of the input.
-            f'[ "$(wc -c < {draft})" -eq {len(content)} ] && '
-            f"chown {shlex.quote(owner)} {draft} && "
-            f"chmod {mode:04o} {draft} && {render_durable_move(draft, shlex.quote(path))}"
+            t'[ "$(wc -c < {draft})" -eq {len(content)} ] && '
+            t"chown {owner} {draft} && "
+            t"chmod {mode:04o} {draft} && {move:raw}"
         )
         # As root it would follow whatever a link there leads to: its owner could have any file.
-        whose = f'whose=$(stat -c %U {directory}) && runuser -u "$whose" --'
-        done = await self.run(f"{whose} sh -c {shlex.quote(write)}", stdin=content)
+        whose = t'whose=$(stat -c %U {os.path.dirname(path)}) && runuser -u "$whose" --'
+        done = await self.run(sh(t"{whose} sh -c {write}"), stdin=content)
         if done.status != 0:
             raise HostRefused(f"{self.name}: {path} can't be written: {done.err.strip()}")
 

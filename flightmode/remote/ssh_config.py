@@ -3,7 +3,6 @@
 import os
 import pwd
 import re
-import shlex
 import socket
 import subprocess
 import tempfile
@@ -14,6 +13,7 @@ from pathlib import Path
 
 from flightmode.errors import KeyUnusable
 from flightmode.model.hosts.api_and_ssh_address import canonical_host
+from flightmode.shell_template import sh
 
 _WITHIN_S = 30.0
 """`Match exec` runs the user's programs, and `CanonicalizeHostname` asks the DNS."""
@@ -91,5 +91,5 @@ def _ask_ssh(text: str, *options: str) -> tuple[dict[str, list[str]], str]:
         said.setdefault(name, []).append(value)
     if done.returncode != 0 or not said.keys() >= {"hostname", "user", "port"}:
         why = " ".join(done.stderr.decode(errors="replace").split())
-        raise KeyUnusable(f"~/.ssh/config can't be used for {text}: {why}", hint=f"ssh -G {shlex.quote(text)}")
+        raise KeyUnusable(f"~/.ssh/config can't be used for {text}: {why}", hint=sh(t"ssh -G {text}"))
     return said, os.fsdecode(done.stderr)

@@ -7,9 +7,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FlightmodeError, HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable, shell_quote
+from flightmode.errors import FlightmodeError, HostKeyChanged, HostRefused, HostUnreachable, KeyUnusable
 from flightmode.remote.known_hosts import find_pinned_name, list_pinned_keys, name_known_host
 from flightmode.remote.ssh_login import SshLogin
+from flightmode.shell_template import sh
 
 _TOO_MANY: Final = "Too many authentication failures"
 _PENALTY: Final = "its sshd may be blocking this address after failed logins (PerSourcePenalties): wait a minute"
@@ -51,7 +52,7 @@ def explain_failed_login(
     is_pinned = bool(list_pinned_keys(login.known_hosts, host, login.port))
     if is_pinned and re.search(rf"host key (is known )?for {re.escape(where)} ", said, re.IGNORECASE):
         pinned = find_pinned_name(login.known_hosts, host, login.port)
-        hint = f"ssh-keygen -R '{pinned}' -f {shell_quote(login.known_hosts)}"
+        hint = sh(t"ssh-keygen -R {pinned} -f {login.known_hosts}")
         return HostKeyChanged(f"the host key of {name} ({host}) has changed", hint=hint)
     if "Host key verification failed" in said:
         return HostRefused(f"ssh does not trust a host on the way to {name} ({host}): {why}", hint=by_hand)
@@ -87,9 +88,9 @@ def _blame_keys(text: str, login: SshLogin, settings: Mapping[str, Sequence[str]
         error = KeyUnusable if login.key else HostRefused
         if "incorrect passphrase" in loaded:
             why = f"{path} has a passphrase, and is not in the ssh agent"
-            return error(f"{text}. {why}", hint=f"ssh-add {shell_quote(path)}")
+            return error(f"{text}. {why}", hint=sh(t"ssh-add {path}"))
         if "bad permissions" in loaded:
-            return error(f"ssh ignores {path}, because others can read it", hint=f"chmod 600 {shell_quote(path)}")
+            return error(f"ssh ignores {path}, because others can read it", hint=sh(t"chmod 600 {path}"))
         if login.key and loaded.startswith("Load key"):
             return _build_key_error(path, loaded.rpartition(": ")[2].strip())
         has_usable_key = True
@@ -111,4 +112,4 @@ def _ask_program(argv: list[str], environment: dict[str, str]) -> str:
 
 def _build_key_error(path: Path, why: str | None) -> KeyUnusable:
     text = f"{path} (provision.ssh_key) can't be used as a private key: {why}"
-    return KeyUnusable(text, hint=f"ssh-keygen -y -f {shell_quote(path)}")
+    return KeyUnusable(text, hint=sh(t"ssh-keygen -y -f {path}"))

@@ -66,11 +66,11 @@ def test_an_error_of_any_package_has_a_command_as_its_hint(error: type[Flightmod
 
 
 def literal(value: ast.expr | None) -> str | None:
-    """Return the text of a string literal or an f-string, or None for any other expression."""
+    """Return the text of a string literal, an f-string or a template of `sh`, or None for any other expression."""
     match value:
         case ast.Constant(value=str(text)):
             return text
-        case ast.JoinedStr(values=parts):
+        case ast.JoinedStr(values=parts) | ast.Call(func=ast.Name(id="sh"), args=[ast.TemplateStr(values=parts)]):
             return "".join(literal(part) or SOMETHING for part in parts)
         case _:
             return None

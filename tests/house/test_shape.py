@@ -77,7 +77,7 @@ def outline(path: Path) -> tuple[list[tuple[str, int, int]], list[int]]:
     for node in statements(ast.parse(path.read_text())):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             functions.append((node.name, node.lineno, (node.end_lineno or 0) - node.lineno + 1))
-        elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant | ast.JoinedStr):
+        elif isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant | ast.JoinedStr | ast.TemplateStr):
             texts.append(node.lineno)
     return functions, texts
 
@@ -152,7 +152,7 @@ def test_no_text_is_cut_off_by_missing_parentheses() -> None:
     stray = []
     for path in SOURCES:
         lines = path.read_text().splitlines()
-        found = (each for each in outline(path)[1] if re.match(r'\s*f?"(?!"")', lines[each - 1]))
+        found = (each for each in outline(path)[1] if re.match(r'\s*[ft]?"(?!"")', lines[each - 1]))
         stray += [f"{path}:{each}" for each in found]
     assert stray == []
 

@@ -25,8 +25,9 @@ from cattrs import BaseValidationError, Converter
 
 from flightmode.backups.pgbackrest.settings import RENEWALS, ArchiveConfig
 from flightmode.backups.rules.stanzas import add_upgrades_to_ancestry
-from flightmode.errors import ArchiveError, shell_quote
+from flightmode.errors import ArchiveError
 from flightmode.model.backups.stanza import UPGRADES, Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.shell_template import sh
 
 if TYPE_CHECKING:
     from cryptography.fernet import Fernet
@@ -95,7 +96,7 @@ def _read_ancestry_file(path: Path) -> Ancestry | None:
 
 def _build_damaged_error(path: Path) -> ArchiveError:
     text = f"{path} is damaged: copy it from another database node"
-    return ArchiveError(text, hint=f"cat {shell_quote(path)}")
+    return ArchiveError(text, hint=sh(t"cat {path}"))
 
 
 def dump_ancestry(ancestry: Ancestry) -> str:

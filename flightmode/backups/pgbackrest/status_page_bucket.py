@@ -15,9 +15,10 @@ import structlog
 from flightmode.backups.pgbackrest import settings
 from flightmode.backups.pgbackrest.s3 import S3Bucket, S3Response, send_request
 from flightmode.config.status_page import StatusPage
-from flightmode.errors import FileMissing, StatusPageNotPushed, shell_quote
+from flightmode.errors import FileMissing, StatusPageNotPushed
 from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
+from flightmode.shell_template import sh
 
 _log = structlog.get_logger("repository.status_bucket")
 
@@ -103,12 +104,12 @@ def read_access_key(secrets_dir: Path, read_secret: ReadSecret) -> tuple[str, st
         path = secrets_dir / name
         if not path.exists():
             text = f"{path} is missing: create it with the key of the status page's bucket"
-            raise FileMissing(text, hint=f"install -m 600 /dev/null {shell_quote(path)}")
+            raise FileMissing(text, hint=sh(t"install -m 600 /dev/null {path}"))
     key_id = read_secret(secrets_dir, KEY_ID)
     key = read_secret(secrets_dir, KEY)
     for value, first_storage_name in ((key_id, settings.KEY_ID), (key, settings.KEY)):
         for name in (first_storage_name, settings.SECOND_FILES[first_storage_name]):
             if (secrets_dir / name).exists() and read_secret(secrets_dir, name) == value:
                 text = "the status page has the key of the backups: create one for its bucket alone"
-                raise FileMissing(text, hint=f"sensible-editor {shell_quote(secrets_dir / KEY_ID)}")
+                raise FileMissing(text, hint=sh(t"sensible-editor {secrets_dir / KEY_ID}"))
     return key_id, key

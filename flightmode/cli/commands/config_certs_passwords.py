@@ -10,7 +10,6 @@ from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight, SettingsDespiteFindings
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import shell_quote
 from flightmode.model.app.app_role import APP
 from flightmode.model.text.plural import format_count
 from flightmode.operations.checks.flight_guard import require_no_flight
@@ -23,6 +22,7 @@ from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.rollout.apply_config import apply_settings, config_only_rollout, plan_settings
 from flightmode.operations.rollout.create_databases import plan_databases
 from flightmode.operations.rollout.network_access import NETWORK
+from flightmode.shell_template import sh
 
 WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait for a healthy cluster.")]
 Role = Annotated[str, typer.Argument(help="`app`, or another owner of a database.")]
@@ -147,8 +147,8 @@ def change(
         return
     others = "other clients" if cluster_dir.config.app.command else "clients"
     out.print(f"{role} has a new password. The old one still works through the proxies. Next:")
-    out.print(f"  1. Give your {others} the new URL: flightmode url --config {shell_quote(cluster_dir.path)}")
-    out.print(f"  2. flightmode passwords finish {role} --config {shell_quote(cluster_dir.path)}")
+    out.print(f"  1. Give your {others} the new URL: {sh(t'flightmode url --config {cluster_dir.path}')}")
+    out.print(f"  2. {sh(t'flightmode passwords finish {role} --config {cluster_dir.path}')}")
 
 
 @passwords.command()

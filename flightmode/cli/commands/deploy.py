@@ -16,7 +16,7 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.config.app import Application
 from flightmode.config.derived.derive_staging_config import derive_staging_config
-from flightmode.errors import RequestWrong, shell_quote
+from flightmode.errors import RequestWrong
 from flightmode.model.app.releases import DeployResult
 from flightmode.model.web.staging_site import LOGIN
 from flightmode.operations.checks.flight_guard import refuse_known_flight, require_no_flight
@@ -35,6 +35,7 @@ from flightmode.parts.app.operations.pack_image import (
     refuse_without_image,
 )
 from flightmode.parts.app.operations.staging_deploy import StagingDeploy
+from flightmode.shell_template import sh
 
 Without = Annotated[
     list[str] | None,
@@ -266,7 +267,7 @@ def _print_result(
 
 def list_steps_to_flight(cluster_dir: ClusterDir) -> list[str]:
     """Say what a site lacks after its first deploy, before its owner can leave it alone."""
-    config, option, lines = cluster_dir.config, f"--config {shell_quote(cluster_dir.path)}", []
+    config, option, lines = cluster_dir.config, sh(t"--config {cluster_dir.path}"), []
     if config.backup.kind is None:
         lines += [f"- backups: add [backup] to {cluster_dir.path}, then type", f"    flightmode provision {option}"]
     if not config.people:

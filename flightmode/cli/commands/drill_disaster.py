@@ -13,7 +13,7 @@ from flightmode.cli.cluster_request_helpers import confirm_cluster_name
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import RequestWrong, shell_quote
+from flightmode.errors import RequestWrong
 from flightmode.operations.backups.parse_time import local_zone, local_zone_name
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.formatting import format_size
@@ -25,6 +25,7 @@ from flightmode.parts.drills.disaster.run import (
     plan_disaster_drill,
 )
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
+from flightmode.shell_template import sh
 
 On = Annotated[
     list[str] | None,
@@ -167,5 +168,5 @@ def _print_leftover_copy(copy: ClusterDir, *, runs: bool) -> None:
     name, hosts = copy.config.cluster.name, ", ".join(map(copy.host_of, copy.machines))
     err.print(f"The copy {name} is left on {hosts}, and may have your customers' data.")
     if runs:
-        err.print(f"Look at it: flightmode psql --superuser --config {shell_quote(copy.path)}")
+        err.print(f"Look at it: {sh(t'flightmode psql --superuser --config {copy.path}')}")
     err.print(f"Delete it: {copy_dir.removal_command(name)}")

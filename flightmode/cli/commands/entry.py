@@ -14,13 +14,14 @@ from flightmode.cli.entry_report import entry_json, render_entry_status
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import EntryUnfinished, NoEntry, shell_quote
+from flightmode.errors import EntryUnfinished, NoEntry
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.entry.operations import drain as wishes
 from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_until_ready
+from flightmode.shell_template import sh
 
 Machine = Annotated[str, typer.Argument(help="A machine that runs the application.", metavar="MACHINE")]
 Within = Annotated[int, typer.Option("--within", metavar="SECONDS", help="How long to wait.", min=0)]
@@ -100,7 +101,7 @@ def drain(
 
     done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
     what = f"the application on {machine}" if app_only else machine
-    text = f"{what} is quiet; to bring it back: flightmode undrain {shell_quote(machine)}"
+    text = f"{what} is quiet; to bring it back: {sh(t'flightmode undrain {machine}')}"
     _print_result(done, text, {"machine": machine, "drained": True, "app_only": app_only}, json=json)
 
 

@@ -15,7 +15,7 @@ from flightmode.cli.incident_story import fit_story_to_screen, render_story
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.config.derived.derived_values import policy_of
-from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, shell_quote
+from flightmode.errors import FlightmodeError, NoIncident, RequestWrong
 from flightmode.model.monitoring.history_record import UptimePage
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.backups.parse_time import local_zone
@@ -34,6 +34,7 @@ from flightmode.parts.history.rules.timeline import (
     describe_missing_records,
     describe_unknown_time,
 )
+from flightmode.shell_template import sh
 
 _NEAR_S: Final = 3600.0
 _SCREEN_LINES: Final = 24, 40
@@ -246,7 +247,7 @@ def _print_incident_list(history: ClusterHistory, zone: tzinfo, json: bool) -> N
         out.print("No incident is recorded in the last 30 days.")
         return
     at = datetime.fromtimestamp(found[-1][0].from_s, zone).isoformat(" ", "seconds")
-    out.print(f"\nTo read one: flightmode incident --at {shell_quote(at)}")
+    out.print(f"\nTo read one: {sh(t'flightmode incident --at {at}')}")
 
 
 def _print_incident(

@@ -11,7 +11,7 @@ from rich.text import Text
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import out, print_json
 from flightmode.cron_schedule import format_local_time
-from flightmode.errors import RequestWrong, shell_quote
+from flightmode.errors import RequestWrong
 from flightmode.health.finding import Finding
 from flightmode.model.app.jobs import JobRun, JobRunState, JobRunWithOutput, JobStatus
 from flightmode.model.text.format_duration import humanize_duration
@@ -21,6 +21,7 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
 from flightmode.parts.jobs.operations.job_status import fetch_job_runs, parse_jobs_report
 from flightmode.parts.jobs.rules.findings import describe_outcome, list_job_findings
+from flightmode.shell_template import sh
 
 _LAST_LINES = 3
 _STYLES = {JobRunState.RUNNING: "", JobRunState.SUCCEEDED: "green"}
@@ -43,7 +44,7 @@ def jobs(
     if name is not None and name not in cluster_dir.jobs:
         known = f"the jobs are {', '.join(cluster_dir.jobs)}" if cluster_dir.jobs else "there are no jobs"
         text = f"{cluster_dir.path} has no [jobs.{escape_unprintable(name)}]: {known}"
-        raise RequestWrong(text, hint=f"flightmode jobs --config {shell_quote(cluster_dir.path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode jobs --config {cluster_dir.path}"))
 
     async def look() -> tuple[_Shown, list[Finding], float]:
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None), None) as cluster:

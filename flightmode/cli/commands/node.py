@@ -9,7 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, DropCommits, DuringFlight, ReindexLater
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
-from flightmode.errors import NotConfirmed, RequestWrong, shell_quote
+from flightmode.errors import NotConfirmed, RequestWrong
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.checks.supported_release import require_supported_release
@@ -26,6 +26,7 @@ from flightmode.operations.nodes.uninstall_cluster import destroy_cluster
 from flightmode.operations.rollout.network_access import NETWORK
 from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.rollout.node_replacement_order import NodeExchange
+from flightmode.shell_template import sh
 
 WaitWhole = Annotated[float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")]
 
@@ -235,4 +236,4 @@ def print_destroy_leftovers(cluster_dir: ClusterDir, left: Sequence[DesiredHost]
             f"{ETC}{data}"
         )
     if left:
-        out.print(f"when it is back: flightmode destroy --config {shell_quote(cluster_dir.path)}")
+        out.print(f"when it is back: {sh(t'flightmode destroy --config {cluster_dir.path}')}")

@@ -10,7 +10,7 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.output import err, out, print_json
-from flightmode.errors import ButtonBroken, RequestUnfinished, shell_quote
+from flightmode.errors import ButtonBroken, RequestUnfinished
 from flightmode.model.text.pasted_values import clean_alert_address
 from flightmode.operations.alert_recipients import (
     add_person,
@@ -25,6 +25,7 @@ from flightmode.operations.alert_recipients import (
 )
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
+from flightmode.shell_template import sh
 
 people = typer.Typer(name="people", help="Choose who gets alerts, and how.", no_args_is_help=True)
 
@@ -91,12 +92,12 @@ def add(
         out.print(render_deputy_guide(cluster_dir, name or who, *given))
     if given is not None and was_deputy:
         out.print(f"The earlier files of {who} still work. If one is lost, first type:")
-        out.print(f"  flightmode people remove {who}")
+        out.print(sh(t"  flightmode people remove {who}"))
     alerts = load_cluster_dir(config).config.alerts
     out.print(f"Slow alarms ring from 09:00 to 21:00 in the time zone {alerts.time_zone} (alerts.time_zone).")
     if "time_zone" not in alerts.model_fields_set:
         out.print('Set alerts.time_zone in flightmode.toml to yours, like "Europe/Berlin".')
-    out.print(f"now apply it to the nodes: flightmode provision --config {shell_quote(cluster_dir.path)}")
+    out.print(f"now apply it to the nodes: {sh(t'flightmode provision --config {cluster_dir.path}')}")
 
 
 def _warn_of_broken_buttons(cluster_dir: ClusterDir, who: Iterable[str]) -> None:
@@ -137,7 +138,7 @@ def remove(who: Key, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) 
     """
     cluster_dir = load_cluster_dir(config)
     remove_person(cluster_dir, who)
-    command = f"flightmode provision --config {shell_quote(cluster_dir.path)}"
+    command = sh(t"flightmode provision --config {cluster_dir.path}")
     if json:
         print_json({"removed": who, "shut_out": False, "next": command})
         return

@@ -14,7 +14,7 @@ from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.cli.provision_progress import compact_progress
 from flightmode.cli.time_option import parse_at_option
-from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, shell_quote
+from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong
 from flightmode.model.text.plural import format_count
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import format_utc, local_zone_name
@@ -33,6 +33,7 @@ from flightmode.provision.plan_cluster_from_backup import (
     refuse_traffic_steering,
 )
 from flightmode.provision.rollout.host_restart_order import format_rolling_steps
+from flightmode.shell_template import sh
 
 Only = Annotated[list[str] | None, typer.Option("--only", metavar="NAME", help="Only this machine; may be repeated.")]
 At = Annotated[str | None, typer.Option("--at", metavar="TIME", help="With --from-backup: as in `flightmode restore`.")]
@@ -134,7 +135,7 @@ def _refuse_old_cluster(cluster_dir: ClusterDir, backup: BackupStartPoint | None
 
 
 def _describe_skipped_updates(cluster_dir: ClusterDir) -> str:
-    command = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
+    command = sh(t"flightmode upgrade --system --config {cluster_dir.path}")
     return f"Debian's security updates were not installed. To install them: {command}"
 
 

@@ -21,6 +21,7 @@ from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster
 from flightmode.parts.queries.operations.ask_nodes import QueryAnswers, ask_all_nodes, find_session, request_stop
 from flightmode.parts.queries.rules.cost_sums import choose_fullest_periods, sum_statement_costs
 from flightmode.parts.queries.rules.stop_refusals import check_may_stop
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 Connect = Callable[[], ClusterClient]
@@ -137,11 +138,11 @@ def _stop_session(connect: Connect, pid: int, action: StopAction, *, yes: bool, 
         text = (
             f"nothing was done, because {silent_nodes} could not be asked for a session {pid}: choose one with --node"
         )
-        raise RequestWrong(text, hint=f"flightmode queries --{action} {pid} --node {node}")
+        raise RequestWrong(text, hint=sh(t"flightmode queries --{action} {pid} --node {node}"))
     _report_failures(answers)
     is_cancel = action is StopAction.CANCEL
     if not (yes or _confirm(f"Cancel this statement on {node}?" if is_cancel else f"End this session on {node}?")):
-        raise NotConfirmed("nothing was changed", hint=f"flightmode queries --{action} {pid} --node {node} --yes")
+        raise NotConfirmed("nothing was changed", hint=sh(t"flightmode queries --{action} {pid} --node {node} --yes"))
 
     async def stop() -> StopOutcome:
         async with connect() as cluster:

@@ -7,9 +7,9 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.output import out, print_json
-from flightmode.errors import shell_quote
 from flightmode.operations.credentials.rebuild_operator_directory import rebuild_cluster_dir
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
+from flightmode.shell_template import sh
 
 
 def regain(
@@ -33,7 +33,7 @@ def regain(
     steps = [
         f"copy {directory} to your own machine: anybody who has it owns the cluster",
         "check provision.ssh_key in its flightmode.toml: it must name a key on your machine",
-        f"replace the lost CA: flightmode certs renew --config {shell_quote(made.path)}",
+        f"replace the lost CA: {sh(t'flightmode certs renew --config {made.path}')}",
     ]
     if json:
         print_json({"directory": str(directory), "nodes": list(made.config.nodes), "next": steps})

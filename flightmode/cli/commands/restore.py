@@ -29,7 +29,7 @@ from flightmode.daemon.restores.restore_factories import (
     local_node_name,
     restore_node,
 )
-from flightmode.errors import DataDirNotEmpty, PostgresError, shell_quote
+from flightmode.errors import DataDirNotEmpty, PostgresError
 from flightmode.operations.backups.choose_restore_node import NodeNeed
 from flightmode.operations.backups.list_and_request import require_backups_configured
 from flightmode.operations.backups.parse_time import local_zone
@@ -38,6 +38,7 @@ from flightmode.operations.backups.restore_in_place import validate_in_place_opt
 from flightmode.operations.backups.restore_into_empty_node import RestoredDatabase
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.postgres.restore.scratch_server import ScratchServer
+from flightmode.shell_template import sh
 
 At = Annotated[
     str | None,
@@ -144,7 +145,7 @@ def _remove_copy(*copies: ScratchServer) -> None:
         run_cancellable(scratch.remove())
         if scratch.room.exists():
             text = f"a part of the restored copy in {scratch.room} could not be deleted"
-            raise PostgresError(text, hint=f"sudo rm -r {shell_quote(scratch.room)}")
+            raise PostgresError(text, hint=sh(t"sudo rm -r {scratch.room}"))
         err.print(f"deleted the restored copy in {scratch.room}")
     if not existing:
         err.print("this node has no restored copy")
@@ -206,7 +207,7 @@ def _restore_in_place(
     _print_restored_time(restored)
     out.print(f"{me} serves the data of that moment; the other nodes are copying it")
     out.print(f"the previous data is kept in {kept}")
-    out.print(f"when you no longer need it: {format_node_command(f'rm -r {shell_quote(kept)}')}")
+    out.print(f"when you no longer need it: {format_node_command(sh(t'rm -r {kept}'))}")
 
 
 def _format_psql_command(scratch: ScratchServer) -> str:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import IO, Final
 
-from flightmode.errors import DatabaseNotMade, ExportFailed, HostUnreachable, shell_quote
+from flightmode.errors import DatabaseNotMade, ExportFailed, HostUnreachable
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.database_url_and_shell import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -24,6 +24,7 @@ from flightmode.process import durable_write
 from flightmode.provision.commands import psql_commands
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_session import SshSession
+from flightmode.shell_template import sh
 
 _CHUNK: Final = 1 << 16
 _GZIP: Final = 16 + zlib.MAX_WBITS
@@ -78,12 +79,12 @@ def write_file_atomically(path: Path, *, overwrite: bool) -> Iterator[IO[bytes]]
         if os.path.lexists(path) and not (overwrite and path.is_file()):
             what = "exists: choose another name, or add --overwrite"
             text = f"{path} {what if path.is_file() else 'is not a regular file'}"
-            raise ExportFailed(text, hint=f"ls -ld {shell_quote(path)}")
+            raise ExportFailed(text, hint=sh(t"ls -ld {path}"))
         with durable_write.replacing(path) as file:
             yield file
     except OSError as error:
         text = f"{path} can't be written: {error.strerror}"
-        raise ExportFailed(text, hint=f"df -h {shell_quote(path.parent)}") from None
+        raise ExportFailed(text, hint=sh(t"df -h {path.parent}")) from None
 
 
 async def receive_dump(

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import DataUnreadable, NotAdoptable, shell_quote
+from flightmode.errors import DataUnreadable, NotAdoptable
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.adopt import client_lockout_warnings
@@ -27,6 +27,7 @@ from flightmode.postgres.settings import SIGNAL
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.system.durable_file_operations import unfinished_marker_path
 from flightmode.postgres.system.run_program import run_as_current_user
+from flightmode.shell_template import sh
 
 _MAJORS: Final = range(14, 19)
 _GAINS_RIGHTS: Final = re.compile(r"(?<![\w.-])(?:sudo|doas|pkexec)(?=\s)")
@@ -128,18 +129,18 @@ def _refuse_unclean_shutdown(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
 def _refuse_unfinished_data(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     marker = unfinished_marker_path(found.data_dir)
     if marker.exists():
-        yield (f"it has an unfinished {marker.read_text().strip()}", f"cat {shell_quote(marker)}")
+        yield (f"it has an unfinished {marker.read_text().strip()}", sh(t"cat {marker}"))
 
 
 def _refuse_root_owner(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     if found.data_dir.stat().st_uid == 0:
         text = "it belongs to root, and PostgreSQL never runs as root"
-        yield text, f"chown -R postgres:postgres {shell_quote(found.data_dir)}"
+        yield text, sh(t"chown -R postgres:postgres {found.data_dir}")
 
 
 def _refuse_open_permissions(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     if found.data_dir.stat().st_mode & 0o077:
-        yield "users other than its owner have access", f"chmod 700 {shell_quote(found.data_dir)}"
+        yield "users other than its owner have access", sh(t"chmod 700 {found.data_dir}")
 
 
 def _refuse_mounts_and_links(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
@@ -149,20 +150,20 @@ def _refuse_mounts_and_links(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
     """
     fixed = durable_file_operations.find_rename_obstacle(found.data_dir)
     if fixed is not None:
-        yield f"it {fixed}", f"findmnt -T {shell_quote(found.data_dir)}"
+        yield f"it {fixed}", sh(t"findmnt -T {found.data_dir}")
     spaces = found.data_dir / "pg_tblspc"
     if spaces.is_dir() and any(spaces.iterdir()):
-        yield ("it has tablespaces, which a copy beside it would share", f"ls -l {shell_quote(spaces)}")
+        yield ("it has tablespaces, which a copy beside it would share", sh(t"ls -l {spaces}"))
     wal = found.data_dir / "pg_wal"
     if wal.is_symlink():
         text = f"its pg_wal is a link to {wal.readlink()}, which a copy beside it would share"
-        yield text, f"mv {shell_quote(wal.readlink())} {shell_quote(found.data_dir)}"
+        yield text, sh(t"mv {wal.readlink()} {found.data_dir}")
 
 
 def _refuse_outside_includes(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     for line in find_outside_includes(found.data_dir):
         text = f"its postgresql.conf has `{line}`: a copy of the directory would lack that file"
-        yield text, f"sensible-editor {shell_quote(found.data_dir / 'postgresql.conf')}"
+        yield text, sh(t"sensible-editor {found.data_dir / 'postgresql.conf'}")
 
 
 def _refuse_reserved_settings(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import NotAdoptable, PostgresCommandFailed, shell_quote
+from flightmode.errors import NotAdoptable, PostgresCommandFailed
 from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.system.environment import ENVIRONMENT, SETTING, parse_environment_file, unquote_value
 from flightmode.postgres.system.run_program import run_as_current_user
+from flightmode.shell_template import sh
 
 DEBIAN: Final = Path("/etc/postgresql")
 _PLACES: Final = frozenset({"data_directory", "config_file", "hba_file", "ident_file"})
@@ -70,7 +71,7 @@ def find_debian_conf(data_dir: Path, programs: Path, major: int, debian: Path = 
     if (data_dir / "postgresql.conf").exists():
         return None
     text = f"{data_dir}: it has no postgresql.conf, and no cluster in {debian}/{major} uses it"
-    raise NotAdoptable(text, hint=f"ls {shell_quote(data_dir)}")
+    raise NotAdoptable(text, hint=sh(t"ls {data_dir}"))
 
 
 def read_old_config(programs: Path, data_dir: Path, conf: Path | None) -> OldServerConfig:

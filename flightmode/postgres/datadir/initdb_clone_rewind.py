@@ -23,7 +23,6 @@ from flightmode.errors import (
     PostgresCommandFailed,
     PostgresError,
     SourceNotReady,
-    shell_quote,
 )
 from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.model.postgres.old_data import CloneSource, OldDataFate, OldDataJudge, has_room_for_copy
@@ -46,6 +45,7 @@ from flightmode.postgres.system import build_program_argv, durable_file_operatio
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.process.progress import require_progress
+from flightmode.shell_template import sh
 
 _log = structlog.get_logger("postgres.copying")
 
@@ -60,7 +60,7 @@ async def initdb(config: PostgresConfig) -> None:
     """Create a cluster at `data_dir`.  Raises DataInTheWay, PostgresCommandFailed."""
     if not await run_in_thread(durable_file_operations.is_empty, config.data_dir):
         text = f"{config.data_dir} is not empty; nothing was changed"
-        raise DataDirNotEmpty(text, hint=f"flightmode adoptable {shell_quote(config.data_dir)}")
+        raise DataDirNotEmpty(text, hint=sh(t"flightmode adoptable {config.data_dir}"))
     beside = _sibling_path(config, "initdb")
     password = config.socket_dir / "initdb.password"
     await run_in_thread(durable_file_operations.create_empty_directory, config, beside)
@@ -90,7 +90,7 @@ async def clone(config: PostgresConfig, member: str, judge: OldDataJudge | None 
     """
     fixed = await run_in_thread(durable_file_operations.find_rename_obstacle, config.data_dir)
     if fixed is not None:
-        raise DataDirNotEmpty(f"{config.data_dir} {fixed}", hint=f"findmnt -T {shell_quote(config.data_dir)}")
+        raise DataDirNotEmpty(f"{config.data_dir} {fixed}", hint=sh(t"findmnt -T {config.data_dir}"))
     await run_in_thread(preserve_wal_across_rewind.remove_saved_segments, config.data_dir)
     beside = _sibling_path(config, "clone")
     await run_in_thread(durable_file_operations.create_empty_directory, config, beside)

@@ -4,7 +4,6 @@ Those servers run outside the fence.  They listen only on a socket in a private 
 """
 
 import os
-import shlex
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -26,6 +25,7 @@ from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.postgres.system.uncancellable_thread_work import run_in_thread
 from flightmode.postgres.wal.user_archive_command import has_user_archive, read_unarchived_files
 from flightmode.process import durable_write
+from flightmode.shell_template import sh
 
 _SESSIONS: Final = (
     "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
@@ -115,7 +115,7 @@ class PgUpgrade:
         server, home = replace(of, socket_dir=self._sockets), self._space.home
         await run_in_thread(durable_file_operations.create_empty_directory, server, self._sockets)
         control = ("env", f"--chdir={home}", str(of.bin_dir / "pg_ctl"), f"-D{of.data_dir}")
-        private = f"-p {of.port} -c listen_addresses= -k {shlex.quote(str(self._sockets))}"
+        private = sh(t"-p {of.port} -c listen_addresses= -k {self._sockets}")
         options = f"-b {private} {more} {no_user_code_options(of.pg_major)}"
         try:
             await run_as_postgres(server, (*control, "start", "-w", f"-l{log}", "-o", options))

@@ -23,7 +23,6 @@ from flightmode.errors import (
     PostgresError,
     ProgramMissing,
     RequestOpen,
-    shell_quote,
 )
 from flightmode.model.backups.backup_archive import UNSTORED, RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.postgres.old_data import RESTORE_LEAST_FREE, restore_room_bytes
@@ -51,6 +50,7 @@ from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 from flightmode.process.progress import require_progress
 from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.shell_template import sh
 
 _LOOK_S: Final = 1.0
 _STARTS_S: Final = 300
@@ -381,7 +381,7 @@ class ScratchServer:
         """Raise DataInTheWay if this node's data directory can't be renamed."""
         found = durable_file_operations.find_rename_obstacle(self._own.data_dir)
         if found is not None:
-            hint = f"findmnt -T {shell_quote(self._own.data_dir)}"
+            hint = sh(t"findmnt -T {self._own.data_dir}")
             raise DataDirNotEmpty(f"{self._own.data_dir} {found}", hint=hint)
 
     @contextmanager
@@ -412,7 +412,7 @@ class ScratchServer:
         """Raise DataInTheWay if this node's data directory is not empty."""
         if not durable_file_operations.is_empty(self._own.data_dir):
             text = f"{self._own.data_dir} is not empty; nothing was changed"
-            raise DataDirNotEmpty(text, hint=f"ls {self._own.data_dir}")
+            raise DataDirNotEmpty(text, hint=sh(t"ls {self._own.data_dir}"))
 
     def _remove_restore_settings(self) -> None:
         path = self.data_dir / "postgresql.auto.conf"

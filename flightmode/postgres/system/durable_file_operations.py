@@ -9,10 +9,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.errors import DataDirModeUnsafe, shell_quote
+from flightmode.errors import DataDirModeUnsafe
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.process import durable_write
 from flightmode.process.symlink_safe_path import GuardedPath
+from flightmode.shell_template import sh
 
 _SPARE = "flightmode.spare"
 """A file that reserves disk space.  It is deleted when a settings file needs the space."""
@@ -93,10 +94,10 @@ def check_owner_and_mode(config: PostgresConfig, data_dir: Path) -> None:
     if os.geteuid() == 0 and found.st_uid != config.uid:
         owner = f"{config.user}:"
         text = f"{data_dir} does not belong to {config.user}, the user that runs PostgreSQL"
-        raise DataDirModeUnsafe(text, hint=f"chown -R {shell_quote(owner)} {shell_quote(data_dir)}")
+        raise DataDirModeUnsafe(text, hint=sh(t"chown -R {owner} {data_dir}"))
     if found.st_mode & 0o077:
         text = f"{data_dir} is accessible to users other than its owner"
-        raise DataDirModeUnsafe(text, hint=f"chmod 700 {shell_quote(data_dir)}")
+        raise DataDirModeUnsafe(text, hint=sh(t"chmod 700 {data_dir}"))
 
 
 def create_empty_directory(config: PostgresConfig, path: Path) -> None:

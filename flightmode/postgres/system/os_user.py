@@ -3,6 +3,7 @@
 import pwd
 
 from flightmode.errors import ConfigInvalid
+from flightmode.shell_template import sh
 
 
 def look_up_system_user(name: str) -> pwd.struct_passwd:
@@ -11,7 +12,7 @@ def look_up_system_user(name: str) -> pwd.struct_passwd:
         return pwd.getpwnam(name)
     except KeyError:
         text = f"postgres.user: there is no user {name!r} on this machine"
-        hint = f"adduser --system --group {name}"
+        hint = sh(t"adduser --system --group {name}")
         raise ConfigInvalid("flightmode.toml", (text,), hint=hint) from None
 
 

@@ -379,3 +379,9 @@ def test_proxies_may_log_in_from_the_applications_machines_and_from_database_nod
         "hostssl all all 10.0.0.1/32 scram-sha-256",
         "hostssl all all 10.0.0.2/32 scram-sha-256",
     )
+
+
+def test_the_hint_quotes_the_path_of_an_invalid_file() -> None:
+    with pytest.raises(ConfigInvalid) as raised:
+        parse_config("[cluster]", name="/home/ann/My Shop/flightmode.toml")
+    assert raised.value.hint_text == "sensible-editor '/home/ann/My Shop/flightmode.toml'"

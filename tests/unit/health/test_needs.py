@@ -346,3 +346,8 @@ def test_the_findings_of_the_parts_are_ordered_by_stage_and_then_by_part() -> No
     about, expected = view("wit"), ExpectedReporters(hooks=(build_part("b"), build_part("a")))
     found = [each.code for each in findings_at(about, about.now_s, CustomerEvidence(expected)) if " " in each.code]
     assert found == [f"{stage.name} {name}" for stage in CheckStage for name in "ba"]
+
+
+def test_the_name_of_a_missing_library_is_one_word_of_the_remedy() -> None:
+    (finding,) = seen_by(store=told(ready("fra", missing_libraries=("$libdir/a;{b} (shop)",))))
+    assert re.fullmatch(r"apt-get install 'postgresql-\d+-a;\{b\}'", finding.remedy)

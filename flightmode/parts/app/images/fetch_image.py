@@ -24,6 +24,7 @@ from flightmode.parts.app.images.image_documents import (
     parse_document,
 )
 from flightmode.parts.app.images.layer_cache import LayerCache
+from flightmode.shell_template import sh
 
 _REFERENCE: Final = re.compile(
     r"(?:docker://)?(?P<repository>(?:(?:[A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\])(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
@@ -195,7 +196,9 @@ def _explain_failure(reference: ImageReference, output: str) -> ImageUnavailable
             f"the registry refuses {reference}: you are not logged in, your login may not read it, or the name is "
             f"wrong.\nskopeo says: {cause}\n"
             "skopeo can't use a `docker login` that is kept in a credential store, as with Docker Desktop.",
-            hint=f"skopeo login {reference.registry or '--help'}",
+            hint=sh(t"skopeo login {reference.registry or '--help'}"),
         )
     text = "the registry has no" if _NOT_FOUND.search(cause) else "skopeo can't fetch"
-    return ImageUnavailable(f"{text} {reference}.\nskopeo says: {cause}", hint=f"skopeo inspect docker://{reference}")
+    return ImageUnavailable(
+        f"{text} {reference}.\nskopeo says: {cause}", hint=sh(t"skopeo inspect docker://{str(reference)}")
+    )

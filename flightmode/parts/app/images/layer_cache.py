@@ -20,9 +20,10 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 from typing import IO, Final
 
-from flightmode.errors import ImageUnavailable, ProjectUnfit, shell_quote
+from flightmode.errors import ImageUnavailable, ProjectUnfit
 from flightmode.model.app.image_release import LAYER_CHUNK_BYTES, ImageLayer
 from flightmode.process.file_lock import try_lock_file
+from flightmode.shell_template import sh
 
 KEPT_IMAGES: Final = 4
 _MAGIC_NUMBERS: Final = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd")
@@ -169,7 +170,7 @@ def report_disk_errors(directory: Path) -> Iterator[None]:
     except OSError as failure:
         text = f"the image can't be stored or read on this computer: {failure}.\n"
         text += f"Its layers are kept in {directory}. XDG_CACHE_HOME chooses another place."
-        raise ImageUnavailable(text, hint=f"df -h {shell_quote(directory)}") from None
+        raise ImageUnavailable(text, hint=sh(t"df -h {directory}")) from None
 
 
 def _is_compressed(layer: IO[bytes]) -> bool:

@@ -11,7 +11,6 @@ from flightmode.errors import (
     FlightmodeError,
     ReleaseUnhealthy,
     StepFailed,
-    shell_quote,
 )
 from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.operations.clients.ssh import connect_to_hosts
@@ -31,6 +30,7 @@ from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
+from flightmode.shell_template import sh
 
 _RESTART = ProvisionStep("restart the application", unit_change_commands.RESTART, lasts=True, writes=False)
 _END = ProvisionStep("forget the application's previous settings", unit_change_commands.END)
@@ -114,7 +114,7 @@ class AppUpdate:
         return bool(machines) and released.isdisjoint(machines)
 
     def _format_command(self, verb: str) -> str:
-        return f"flightmode {verb} --config {shell_quote(self.cluster_dir.path.absolute())}"
+        return sh(t"flightmode {verb} --config {self.cluster_dir.path.absolute()}")
 
     async def _catch_up_machines(self) -> None:
         if any(host.app_files for host, _ in self.planned):

@@ -11,7 +11,7 @@ from os.path import basename
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
-from flightmode.errors import ReleaseMisconfigured, shell_quote
+from flightmode.errors import ReleaseMisconfigured
 from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -41,6 +41,7 @@ from flightmode.parts.app.rules.release_findings import (
     list_definite_faults,
 )
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
+from flightmode.shell_template import sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,7 @@ async def check_new_settings(
             "It keeps its previous settings. Correct [app] or its secrets file, and repeat the command. "
             "If the code must change, deploy that first.\n"
             "To apply the settings as they are, run: "
-            f"flightmode provision --despite-findings --config {shell_quote(cluster_dir.path.absolute())}"
+            f"{sh(t'flightmode provision --despite-findings --config {cluster_dir.path.absolute()}')}"
         )
 
 

@@ -24,7 +24,6 @@ from flightmode.errors import (
     FlightmodeError,
     RequestWrong,
     StepFailed,
-    shell_quote,
 )
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.hosts.api_and_ssh_address import NodeContact
@@ -53,6 +52,7 @@ from flightmode.provision.desired.desired_state import ETC
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.detect_missed_revocation import REVOKED_ON_HOST, refuse_missed_revocation
 from flightmode.provision.host_file_bundle import load_host_bundle
+from flightmode.shell_template import sh
 
 _LISTS_ON_HOST: Final = (REVOKED_ON_HOST, f"{ETC}/secrets/{CI_CERTIFICATES}")
 _READ_REVOKED: Final = f"[ ! -e {REVOKED_ON_HOST} ] || cat {REVOKED_ON_HOST}"
@@ -71,7 +71,7 @@ async def add_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: st
         raise RequestWrong(f"{name!r} is not a valid name: use lower-case letters, digits, - and _")
     if name in read_unrevoked_ci_certificates(secrets_dir):
         text = f"{name} has a secret already, which can't be shown again. Remove it first, or choose another name"
-        raise RequestWrong(text, hint=_format_command(cluster_dir, f"ci remove {name}"))
+        raise RequestWrong(text, hint=_format_command(cluster_dir, "ci", "remove", name))
     secret, certificate = _issue_secret(cluster_dir, name)
     certificates = read_ci_certificates(secrets_dir) | {name: certificate}
 
@@ -108,7 +108,7 @@ async def remove_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name:
     certificates = read_ci_certificates(secrets_dir)
     if name not in certificates:
         text = f"this directory knows no secret for CI with the name {name!r}"
-        raise RequestWrong(text, hint=_format_command(cluster_dir, "ci list"))
+        raise RequestWrong(text, hint=_format_command(cluster_dir, "ci", "list"))
     # This comes first, so that any later `provision` finishes an interrupted removal.
     revoked = read_serials(secrets_dir / REVOKED) | {certificates[name].serial}
     write_private(secrets_dir / REVOKED, render_serials(revoked))
@@ -131,7 +131,7 @@ async def remove_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name:
         lines.append(f"On these machines, the next build may still use files of earlier builds:{uncleaned}")
     lines.append("Repeat this command when they answer, and no deploy is running.")
     lines.append("If one is lost, replace it with `flightmode node replace` first.")
-    raise CiSecretNotRevoked("\n".join(lines), hint=_format_command(cluster_dir, f"ci remove {name}"))
+    raise CiSecretNotRevoked("\n".join(lines), hint=_format_command(cluster_dir, "ci", "remove", name))
 
 
 async def _distrust_builds(cluster_dir: ClusterDir, access: ClusterAccess, machine: str) -> None:
@@ -223,5 +223,5 @@ def _require_operator_directory(cluster_dir: ClusterDir) -> None:
         raise RequestWrong(text, hint="flightmode regain --help")
 
 
-def _format_command(cluster_dir: ClusterDir, words: str) -> str:
-    return f"flightmode {words} --config {shell_quote(cluster_dir.path)}"
+def _format_command(cluster_dir: ClusterDir, *words: str) -> str:
+    return sh(t"flightmode {words} --config {cluster_dir.path}")

@@ -54,6 +54,7 @@ from flightmode.pki.signing_keys import read_order_keys
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 _RENEW_S: Final = 10.0
@@ -344,7 +345,7 @@ class DeployMachines:
         reported = ""
         while leftover := (await self.run_step(name, steps.FindLeftoverStep())).out.strip():
             if leftover != reported:
-                end = "" if leftover == "step" else f" To end it there: `systemctl stop {leftover}`"
+                end = "" if leftover == "step" else f" To end it there: `{sh(t'systemctl stop {leftover}')}`"
                 self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{end}"))
             reported = leftover
             await asyncio.sleep(_POLL_S)
@@ -428,7 +429,7 @@ async def open_links(
 
 def build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
     """Return the error for a machine that does not answer at the start."""
-    remedy = f"Start that machine, or repeat the command with `--without {name}`."
+    remedy = f"Start that machine, or repeat the command with `{sh(t'--without {name}')}`."
     return MachineLeftOut(f"{failure.message}.\nNothing was changed. {remedy}", hint=failure.hint_text)
 
 

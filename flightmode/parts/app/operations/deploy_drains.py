@@ -20,7 +20,6 @@ from flightmode.errors import (
     RequestWrong,
     StoreError,
     StoreUnknown,
-    shell_quote,
 )
 from flightmode.model.app.deploy_record import DeployDrain
 from flightmode.model.web.entry import REPORT_EVERY_S, MachineDrain
@@ -35,6 +34,7 @@ from flightmode.parts.entry.operations.node_requests import fetch_overview, post
 from flightmode.parts.entry.rules import drain_progress, drain_requests
 from flightmode.parts.entry.rules.drain_progress import PendingCondition
 from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
+from flightmode.shell_template import sh
 
 _STORED_WITHIN_S: Final = 60.0
 FOLLOW_S: Final = 8 * REPORT_EVERY_S
@@ -338,7 +338,7 @@ class OptionalTraffic(DeployTraffic):
         # The record keeps the drain, so the next deploy ends it too.
         if self._is_skipped and machine in self._machines.record.drained:
             text = f"{machine} may still be drained. When the nodes answer again, run"
-            self._report(Caution(f"{text} `flightmode undrain {shell_quote(machine)}`."))
+            self._report(Caution(f"{text} `{sh(t'flightmode undrain {machine}')}`."))
         return problem
 
     async def drain_skipped_machine(self, machine: str) -> None:

@@ -43,6 +43,7 @@ from flightmode.parts.app.release_probe.facts import ANSWER_BYTES, ReleaseProbeR
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
+from flightmode.shell_template import sh
 
 BUILD_S: Final = 1800
 BUILD_LIMITS: Final = (
@@ -80,8 +81,8 @@ def hash_archives(at: AppInstance) -> str:
 
 def compare_digests(digests: Mapping[str, str]) -> str:
     """Print the paths whose content has another SHA-256."""
-    lines = join(f"{digest}  {path}" for path, digest in digests.items())
-    return f"printf '%s\\n' {lines} | sha256sum --check --quiet 2>/dev/null | cut -d : -f 1"
+    lines = [f"{digest}  {path}" for path, digest in digests.items()]
+    return sh(t"printf '%s\\n' {lines} | sha256sum --check --quiet 2>/dev/null | cut -d : -f 1")
 
 
 def save_record(at: AppInstance, record: str) -> str:
@@ -121,14 +122,14 @@ def free_disk_space(at: AppInstance, keep: Iterable[str], archive_bytes: int) ->
 
 def receive_file(at: AppInstance, directory: str, name: str, sha256: str) -> str:
     """Store an archive or a chunk from standard input, if all of it arrives."""
-    return f"""set -e
+    return sh(t"""set -e
 draft=$(mktemp {at.archives_dir}/.coming.XXXXXX)
 trap 'rm -f "$draft"' EXIT
 cat > "$draft"
-echo "{sha256}  $draft" | sha256sum --check --quiet
+echo {sha256}"  $draft" | sha256sum --check --quiet
 chgrp {at.user} "$draft"
 chmod 640 "$draft"
-{render_durable_move('"$draft"', f"{directory}/{name}")}"""
+{render_durable_move('"$draft"', sh(t"{directory}/{name}")):raw}""")
 
 
 def build_release(config: Config, release: str, plan: BuildPlan | None = None) -> str:
@@ -138,7 +139,7 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     lines = [f"ReadWritePaths={home} {at.cache_dir}", *BUILD_LIMITS]
     script = _render_build(config, release, plan)
     # If the application's own code has failed, the probe can say what it lacks.  The next deploy prunes the folder.
-    clean_up = f'if [ "$free" -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi'
+    clean_up = sh(t'if [ "$free" -lt {SPARE_MB} ] || ! grep -q ^Traceback {at.log_file}; then rm -rf {home}; fi')
     return render_program(
         __file__,
         "build_release.sh",
@@ -149,10 +150,10 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
         home=home,
         open_cache=render_open_cache(at.cache_dir),
         build_in_sandbox=run_in_sandbox(config, at.build_unit, release, script, lines, clean_up),
-        flush_home=render_flush(home),
+        flush_home=render_flush(sh(t"{home}")),
         close_cache=render_close_cache(at.cache_dir),
         mark_as_built=render_durable_write(
-            f"cat {at.last_python_file}", f"{at.built_markers_dir}/{release}", f"{at.root}/draft"
+            f"cat {at.last_python_file}", sh(t"{at.built_markers_dir}/{release}"), f"{at.root}/draft"
         ),
     )
 
@@ -172,7 +173,7 @@ install -d -m 750 -o {at.user} -g {at.user} {at.cache_dir}
 
 def _refuse_old_run_script(at: AppInstance) -> str:
     """The script of an older Flightmode would start a workspace's member in the wrong directory."""
-    return f"grep -qF {PROJECT_LINK} {at.run_script} || {{ echo {quote(OLD_RUN_SCRIPT)}; exit 1; }}"
+    return sh(t"grep -qF {PROJECT_LINK} {at.run_script} || {{ echo {OLD_RUN_SCRIPT}; exit 1; }}")
 
 
 def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
@@ -206,9 +207,9 @@ def run_migration(config: Config, release: str, attempt: str) -> str:
     """Run `app.migrate`.  libpq sends PGOPTIONS, and the proxy sets them on each server."""
     at = config.app.instance
     timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
-    script = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout}"
-[ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" migrate {quote(config.app.migrate)}
-exec {join(wrap_command(config.app.migrate))}"""
+    script = sh(t"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout:raw}"
+[ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" migrate {config.app.migrate}
+exec {wrap_command(config.app.migrate)}""")
     run = run_in_sandbox(config, at.migrate_unit, release, script, ["TimeoutStartSec=infinity"], ":")
     return f"{run}\n{_write_atomically(at, at.migrated_marker, attempt)}"
 
@@ -230,7 +231,7 @@ def run_probe(
     at = config.app.instance
     file = f"{at.deploy_dir}/probe.pyz"
     python = '${FLIGHTMODE_ENTER_IMAGE:+"$FLIGHTMODE_ENTER_IMAGE"} python'
-    start = f"exec {python} {join([file, json.dumps(asdict(request))])}"
+    start = sh(t"exec {python:raw} {[file, json.dumps(asdict(request))]}")
     # The probe starts its last load within `load_s`.  If memory runs out, it dies before the running application.
     limits = [f"TimeoutStartSec={round(2 * request.load_s) + 10}", "OOMScoreAdjust=1000"]
     return f"""echo {base64.b64encode(probe).decode()} | base64 -d > {file}
@@ -278,10 +279,9 @@ def run_in_sandbox(
 
 def join_with_release(at: AppInstance, release: str, systemd_run: Sequence[str], own_command: str) -> str:
     """Complete the words of `systemd-run`, so that it runs a command of Flightmode in a release of either kind."""
-    image_file = quote(f"{at.images_dir}/{release}")
-    for_image = f'"$([ -f {image_file} ] && echo {ALLOW_NAMESPACES} || echo RestrictNamespaces=yes)"'
+    for_image = t'"$([ -f {at.images_dir}/{release} ] && echo {ALLOW_NAMESPACES:raw} || echo RestrictNamespaces=yes)"'
     start = [at.run_script, f"{at.releases_dir}/{release}", own_command, "own"]
-    return f"{join(systemd_run)} --property={for_image} {join(start)}"
+    return sh(t"{list(systemd_run)} --property={for_image} {start}")
 
 
 def switch_release(config: Config, release: str, *, keeps_paused: bool = False) -> str:
@@ -309,9 +309,9 @@ def switch_release(config: Config, release: str, *, keeps_paused: bool = False) 
 def stop_app(config: Config) -> str:
     """Leave the machine without a release."""
     at = config.app.instance
-    return f"""systemctl stop {join(list_app_units(config))}
+    return sh(t"""systemctl stop {list_app_units(config)}
 rm -f {at.passed_marker} {at.current_link}
-{render_flush(at.root)}"""
+{render_flush(at.root):raw}""")
 
 
 def check_health(
@@ -338,7 +338,7 @@ def check_health(
         static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
         static_prefixes=list(config.app.static),
     )
-    return f"{join([*module_source_argv(health_check), json.dumps(asdict(wanted))])} {since}"
+    return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(wanted))]} {since:raw}")
 
 
 def render_log_excerpt(log: str) -> str:
@@ -352,7 +352,7 @@ def _measure_free_mb(at: AppInstance) -> str:
 
 
 def _write_atomically(at: AppInstance, path: str, text: str) -> str:
-    return render_durable_write(f"printf '%s\\n' {quote(text)}", path, f"{at.root}/draft")
+    return render_durable_write(sh(t"printf '%s\\n' {text}"), path, f"{at.root}/draft")
 
 
 def call_static_store(root: str, *words: str) -> str:
@@ -367,4 +367,4 @@ def publish_static_files(root: str) -> str:
 
 def check_static_setting(root: str, setting: str) -> str:
     """Succeed if the newest release of the catalog was collected with this setting."""
-    return f"head -c 300 {root}/{STATIC}/{static_store.CATALOG} | grep -qF {setting}"
+    return sh(t"head -c 300 {root}/{STATIC}/{static_store.CATALOG} | grep -qF {setting}")

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import asdict
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.config import Config
@@ -17,6 +17,7 @@ from flightmode.parts.app.operations.release_archive import IMAGE_FILE
 from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import install_command
 from flightmode.remote.system_python import module_source_argv
+from flightmode.shell_template import sh
 
 _PROGRAMS: Final = ("umoci", "zstd")
 """Each has a Debian package of its name."""
@@ -30,13 +31,13 @@ def make_directories(at: AppInstance) -> str:
 def prepare_image(at: AppInstance, release: str) -> str:
     """Install the programs, and mark the release as an image, which also protects its chunks from pruning."""
     too_old = "this machine was set up by a Flightmode that runs no images: run `flightmode upgrade`"
-    extract = f"tar --occurrence=1 -xzOf {at.archives_dir}/{release} {IMAGE_FILE}"
+    extract = sh(t"tar --occurrence=1 -xzOf {at.archives_dir}/{release} {IMAGE_FILE}")
     has_programs = " && ".join(f"command -v {program} >/dev/null" for program in _PROGRAMS)
-    return f"""[ -e {at.enter_image_program} ] || {{ echo {quote(too_old)}; exit 1; }}
-{render_durable_write(extract, f"{at.images_dir}/{release}", f"{at.root}/draft")}
-if ! {{ {has_programs}; }}; then
-{install_command(["--no-remove", "--no-upgrade", *_PROGRAMS])}
-fi"""
+    return sh(t"""[ -e {at.enter_image_program} ] || {{ echo {too_old}; exit 1; }}
+{render_durable_write(extract, sh(t"{at.images_dir}/{release}"), f"{at.root}/draft"):raw}
+if ! {{ {has_programs:raw}; }}; then
+{install_command(["--no-remove", "--no-upgrade", *_PROGRAMS]):raw}
+fi""")
 
 
 def list_chunks(at: AppInstance) -> str:
@@ -46,13 +47,13 @@ def list_chunks(at: AppInstance) -> str:
 
 def _delete_damaged_chunks(at: AppInstance, release: str) -> str:
     """Otherwise the machine would go on listing such a chunk, and no image with that layer could be unpacked."""
-    return f"""grep -oE '[0-9a-f]{{64}}' {at.images_dir}/{release} | while read -r each; do
+    return sh(t"""grep -oE '[0-9a-f]{{64}}' {at.images_dir}/{release} | while read -r each; do
     chunk={at.chunks_dir}/$each
     if [ -e "$chunk" ] && ! echo "$each  $chunk" | sha256sum --check --status; then
         rm -f "$chunk"
         echo "a part of the image was damaged on this disk, and has been deleted: repeat the command"
     fi
-done"""
+done""")
 
 
 def unpack_release(config: Config, release: str) -> str:
@@ -75,8 +76,8 @@ def unpack_release(config: Config, release: str) -> str:
     limits = [f"ReadWritePaths={home}", *BUILD_LIMITS]
     # umoci fails if it can't set a file's setuid bit.  The bits are removed before any code of the image runs.
     unpack_limits = [*limits, "RestrictSUIDSGID=no"]
-    build = f'exec "$FLIGHTMODE_ENTER_IMAGE" build {quote(config.app.build)}'
-    clean_up = f"rm -rf {home}"
+    build = sh(t'exec "$FLIGHTMODE_ENTER_IMAGE" build {config.app.build}')
+    clean_up = sh(t"rm -rf {home}")
     clean_up_unpacking = f"{clean_up}\n{_delete_damaged_chunks(at, release)}"
     return render_program(
         __file__,
@@ -89,6 +90,6 @@ def unpack_release(config: Config, release: str) -> str:
         build_in_sandbox=(
             run_in_sandbox(config, at.build_unit, release, build, limits, clean_up) if config.app.build else ""
         ),
-        flush_home=render_flush(home),
-        mark_as_built=render_durable_write("echo", f"{at.built_markers_dir}/{release}", f"{at.root}/draft"),
+        flush_home=render_flush(sh(t"{home}")),
+        mark_as_built=render_durable_write("echo", sh(t"{at.built_markers_dir}/{release}"), f"{at.root}/draft"),
     )

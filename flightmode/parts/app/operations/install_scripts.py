@@ -24,20 +24,21 @@ from flightmode.provision.commands.apt_install import install_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
 from flightmode.provision.release.package_lock import LockedPackage, read_own_lock
 from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
+from flightmode.shell_template import sh
 
 _PYTHON_S: Final = 1800
 _LOCKED: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
 
-HAS_BUILD_TOOLS: Final = (
-    f"""[ "$(dpkg-query --status {join(build_failures.BUILD_TOOLS)} | grep -c '^Status: .* ok installed')" """
-    f"-ge {len(build_failures.BUILD_TOOLS)} ]"
+HAS_BUILD_TOOLS: Final = sh(
+    t"""[ "$(dpkg-query --status {build_failures.BUILD_TOOLS} | grep -c '^Status: .* ok installed')" """
+    t"-ge {len(build_failures.BUILD_TOOLS)} ]"
 )
 INSTALL_BUILD_TOOLS: Final = install_command(["--no-remove", "--no-upgrade", *build_failures.BUILD_TOOLS])
 
 
 def list_pythons(releases: Mapping[str, str]) -> str:
     """Print `key …/python3.N` for each of these directories that has a release, and for the key `debian`."""
-    lines = (f"echo {key} {path}/.venv/lib/python3.*" for key, path in releases.items())
+    lines = (sh(t"echo {key} {path}/.venv/lib/python3.*") for key, path in releases.items())
     return "\n".join((f'echo debian "$(realpath {SYSTEM_PYTHON})"', *lines))
 
 
@@ -98,14 +99,14 @@ def _install_python(at: AppInstance, python: PythonRange, mirror: str | None) ->
     uv = f"env -C / UV_PYTHON_INSTALL_DIR={home} UV_NO_CACHE=1 UV_NO_PROGRESS=1 PATH=/usr/bin"
     uv += f" {at.root}/uv python"
     find = f"{uv} find --system --no-project --no-python-downloads"
-    managed = f"{find} --managed-python {quote(request)}"
-    look = f"{find} --no-managed-python {quote(python.specifier)} 2>/dev/null || {managed}"
-    download = f"""{uv} install --no-bin {join([*source, request])}
+    managed = sh(t"{find:raw} --managed-python {request}")
+    look = sh(t"{find:raw} --no-managed-python {python.specifier} 2>/dev/null || {managed:raw}")
+    download = sh(t"""{uv:raw} install --no-bin {[*source, request]}
 find {home} -maxdepth 1 -type l -delete
-python=$({managed})
-"$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :"""
+python=$({managed:raw})
+"$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :""")
     failed = f"{build_failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
-    fail = f"{{ rm -rf {draft}; cat {at.log_file}; echo {quote(failed)}; exit 1; }}"
+    fail = sh(t"{{ rm -rf {draft}; cat {at.log_file}; echo {failed}; exit 1; }}")
     return render_program(
         __file__,
         "install_python.sh",
@@ -126,9 +127,9 @@ def _run_unprivileged(at: AppInstance, script: str, *properties: str) -> str:
     """
     file = f"{at.deploy_dir}/script"
     limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_S}", "Nice=10")
-    return f"""printf '%s\\n' {quote(script)} > {file} &&
+    return sh(t"""printf '%s\\n' {script} > {file} &&
     install -m 600 /dev/null {at.log_file} &&
-    {render_systemd_run(at.log_file, *limits, *properties)} /bin/sh -e {file} 2>>{at.log_file}"""
+    {render_systemd_run(at.log_file, *limits, *properties):raw} /bin/sh -e {file} 2>>{at.log_file}""")
 
 
 def prune_pythons(root: str, built: str) -> str:
@@ -163,11 +164,11 @@ def ask_for_wheels(root: str, plan: BuildPlan, archive: str) -> str:
         "wanted": (*plan.survey.wanted, *plan.additions),
         "pins": plan.survey.pins,
     }
-    steps = f"""mkdir "$scratch/source"
+    steps = sh(t"""mkdir "$scratch/source"
 cd "$scratch/source"
 tar -xzf {archive}
-cd {quote(f"./{plan.directory}")}
-{join([*module_source_argv(wheel_survey), json.dumps(asked)])}"""
+cd ./{plan.directory}
+{[*module_source_argv(wheel_survey), json.dumps(asked)]}""")
     return f"set -e\npython={SYSTEM_PYTHON}\n{_render_installer_shell(root, plan, steps)}"
 
 
@@ -176,10 +177,10 @@ def compile_modules(earlier_release: str, folder: str) -> str:
 
     A file that is no Python 3 does no harm.  Bytecode that is there already may be of another file with the same time.
     """
-    return f"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
-(cd {folder} && {join(module_source_argv(reuse_bytecode))} {earlier_release}/{folder} "$tag") > .venv/uncompiled
+    return sh(t"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
+(cd {folder} && {module_source_argv(reuse_bytecode)} {earlier_release:raw}/{folder} "$tag") > .venv/uncompiled
 xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -fqq < .venv/uncompiled || :
-rm .venv/uncompiled"""
+rm .venv/uncompiled""")
 
 
 def _render_installer_shell(root: str, plan: BuildPlan | None, steps: str) -> str:
@@ -207,14 +208,14 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
     pip = f'{uv} pip install --python "$VIRTUAL_ENV/bin/python"'
     lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
     if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
-        lines.append(f"cd {quote(f'./{plan.directory}')}")
+        lines.append(sh(t"cd ./{plan.directory}"))
     if plan.installer is PackageInstaller.UV_SYNC:
         lock = ("--locked" if plan.is_dynamic else "--frozen") * (plan.package_list == "uv.lock")
         lines.append(f'{uv} sync --python "$python" --no-dev {lock}')
     elif plan.installer is PackageInstaller.UV_PIP:
         if plan.package_list not in LOCK_FILES:
             lines.append(_install_setuptools(pip))
-        lines.append(f"{pip} -r {quote(plan.package_list)}")
+        lines.append(sh(t"{pip:raw} -r {plan.package_list}"))
     else:
         if plan.installer is PackageInstaller.PIPENV:
             # Older Pipenvs left it out of their locks.
@@ -222,8 +223,10 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
         lines.append(_run_package_manager(own_uv, plan))
     if plan.expected:
         lines.append(
-            f"{pip} --dry-run --no-config --no-index -- {join(plan.expected)} || "
-            f"{{ echo {build_failures.LACKS_EXTRA}; exit 1; }}"
+            sh(
+                t"{pip:raw} --dry-run --no-config --no-index -- {plan.expected} || "
+                t"{{ echo {build_failures.LACKS_EXTRA:raw}; exit 1; }}"
+            )
         )
     if plan.additions:
         freeze = f'{uv} pip freeze --quiet --python "$VIRTUAL_ENV/bin/python"'
@@ -254,14 +257,13 @@ def _choose_uv(uv: str, specifier: str) -> str:
     """Return the command of the locked uv, unless the project requires another version."""
     if get_locked_uv().version in SpecifierSet(specifier):
         return uv
-    wanted = quote(f"uv{specifier}")
-    return f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {wanted} uv"
+    return sh(t"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {f'uv{specifier}'} uv")
 
 
 def _write_requirements(installer: str) -> str:
     """Write the file that `_LOCKED` names."""
-    lines = (e.render_requirement(has_marker=True) for e in read_own_lock().installers[installer])
-    return f"printf '%s\\n' {join(lines)} > \"$scratch/locked.txt\""
+    lines = [package.render_requirement(has_marker=True) for package in read_own_lock().installers[installer]]
+    return sh(t"printf '%s\\n' {lines} > \"$scratch/locked.txt\"")
 
 
 def _install_package_manager(uv: str, python: str, installer: PackageInstaller) -> str:

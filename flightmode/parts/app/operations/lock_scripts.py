@@ -10,6 +10,7 @@ from typing import Final
 
 from flightmode.model.app.app_paths import AppInstance
 from flightmode.program_files import render_program
+from flightmode.shell_template import sh
 
 BUSY: Final = 75
 LEASE_S: Final = 45
@@ -40,7 +41,7 @@ def _render_superseded_test(token: str) -> str:
     if not token.startswith(_CONDUCTOR):
         return "false"
     number = f'"${{token#{_CONDUCTOR}}}"'
-    return f'{{ [ {number} != "$token" ] && [ {number} -le {token.removeprefix(_CONDUCTOR)} ]; }}'
+    return sh(t'{{ [ {number:raw} != "$token" ] && [ {number:raw} -le {token.removeprefix(_CONDUCTOR)} ]; }}')
 
 
 def renew_lock(at: AppInstance, token: str) -> str:
@@ -75,8 +76,8 @@ umask 022
 
 def _change_lock(at: AppInstance, token: str, program: str) -> str:
     change = f"{_check_lock_owner(at, token)} && {program} {at.lock_owner_file}"
-    return f"flock {at.deploy_dir}/taking sh -c {quote(change)}"
+    return sh(t"flock {at.deploy_dir}/taking sh -c {change}")
 
 
 def _check_lock_owner(at: AppInstance, token: str) -> str:
-    return f"grep -qs '^{token} ' {at.lock_owner_file}"
+    return sh(t"grep -qs {f'^{token} '} {at.lock_owner_file}")

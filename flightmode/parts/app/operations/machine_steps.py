@@ -9,7 +9,6 @@ import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from shlex import join
 from typing import Annotated, ClassVar, Final, Literal
 
 from pydantic import Field
@@ -24,6 +23,7 @@ from flightmode.parts.app.provision import worker_commands
 from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
+from flightmode.shell_template import sh
 
 LONG_S: Final = 7 * 86400.0
 """The limit of a step that has its own, or may take any time.  The link notices a dead machine."""
@@ -166,7 +166,7 @@ class ForgetBuild(LockedStep):
     release: Release
 
     def render_change(self, config: Config) -> str:
-        return f"rm -f {config.app.instance.built_markers_dir}/{self.release}"
+        return sh(t"rm -f {config.app.instance.built_markers_dir}/{self.release}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -423,7 +423,7 @@ class RestartUnit(LockedStep):
     def render_change(self, config: Config) -> str:
         if self.unit != PRODUCTION.web_unit:
             return worker_commands.restart_worker(self.unit)
-        return f"systemctl reset-failed {self.unit} 2>/dev/null || :\n{join(['systemctl', 'restart', self.unit])}"
+        return sh(t"systemctl reset-failed {self.unit} 2>/dev/null || :\nsystemctl restart {self.unit}")
 
 
 RUNNER_STEPS: Final[Mapping[str, type[MachineStep]]] = {

@@ -11,7 +11,6 @@ command's with its own: it is 0 after SIGTERM.
 import base64
 from dataclasses import dataclass
 from math import ceil
-from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
@@ -20,6 +19,7 @@ from flightmode.parts.app.operations.deploy_scripts import join_with_release
 from flightmode.parts.app.provision.temporary_files import render_disk_tmp
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.program_files import render_program
+from flightmode.shell_template import sh
 
 LEASE_S: Final = 30
 READY: Final = b"ready\n"
@@ -66,10 +66,10 @@ def hold_lease(run: OneOffRun) -> str:
     A deploy keeps each release that a process names, as this one does.  The release is still the
     current one after that, or the record still names it.  So no deploy has begun to delete it.
     """
-    is_kept = f'[ "$(readlink {run.instance.current_link})" = {quote(run.release_dir)} ]'
+    is_kept = sh(t'[ "$(readlink {run.instance.current_link})" = {run.release_dir} ]')
     if not run.is_current:
-        attempt = quote(f'"{run.release}.')
-        is_kept = f"{{ [ -d {quote(run.release_dir)} ] && grep -qF {attempt} {run.instance.deploy_record_file}; }}"
+        attempt = f'"{run.release}.'
+        is_kept = sh(t"{{ [ -d {run.release_dir} ] && grep -qF {attempt} {run.instance.deploy_record_file}; }}")
     script = render_program(
         __file__,
         "hold_lease.sh",
@@ -83,7 +83,7 @@ def hold_lease(run: OneOffRun) -> str:
     )
     words = _systemd_run_args(f"{run.lease}.service", "the connection of", "--pipe")
     words += [f"--property=RuntimeDirectory={run.lease}", "/bin/bash", "--norc", "-c"]
-    return f"exec {join([*words, script.replace('$', '$$')])}"
+    return sh(t"exec {[*words, script.replace('$', '$$')]}")
 
 
 def encode_command(run: OneOffRun, words: list[bytes]) -> bytes:

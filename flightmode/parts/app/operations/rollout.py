@@ -5,7 +5,6 @@ import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from shlex import join
 from typing import Final
 
 from flightmode.config.derived.derived_values import describe_machines, login_of
@@ -46,6 +45,7 @@ from flightmode.parts.app.operations.trusted_release_digests import compute_dige
 from flightmode.parts.app.project import build_failures
 from flightmode.parts.app.rules.named_variables import advise_on_named_variables
 from flightmode.parts.app.rules.release_findings import ReleaseFinding, has_new_fault
+from flightmode.shell_template import sh
 
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
@@ -394,8 +394,8 @@ class DeployRollout:
                 "That copy may have been changed, because it does not have a known digest."
             )
         commit = release.partition("-")[0]
-        option = "--help" if commit == "image" else f"--commit {commit}"
-        raise DeployUnfinished(f"{text} Deploy it from your project.", hint=f"flightmode deploy {option}")
+        option = t"--help" if commit == "image" else t"--commit {commit}"
+        raise DeployUnfinished(f"{text} Deploy it from your project.", hint=sh(t"flightmode deploy {option}"))
 
     async def _prune_releases(self, name: str, last: DeployRecord) -> None:
         if problem := await self.machines.try_step(name, steps.PruneReleases(last.history)):
@@ -477,7 +477,7 @@ class DeployRollout:
         machines = describe_machines(config)
         login = format_ssh_arguments(machines[name]["host"], machines, dict(config.provision), Path())
         sudo = [] if login_of(config, name).user == "root" else ["sudo"]
-        return f"ssh {login} {join([*sudo, 'cat', self.machines.instance.log_file])}"
+        return sh(t"ssh {login:raw} {[*sudo, 'cat', self.machines.instance.log_file]}")
 
     def _explain_failure(self, failure: DeployFailure) -> build_failures.FailureExplanation | None:
         if self._image and failure.kind is not DeployStepKind.MIGRATE:

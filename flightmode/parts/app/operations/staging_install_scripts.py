@@ -1,7 +1,7 @@
 """The staging site's own files, and the shell commands that install and try them.  Pure."""
 
 from collections.abc import Mapping
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.config import Config
@@ -25,6 +25,7 @@ from flightmode.parts.app.provision.staging_site_state import LIST_UNITS, REMOVE
 from flightmode.parts.app.provision.units import render_app_units, render_run_script, render_sandbox
 from flightmode.provision.desired.desired_state import PUBLIC, UNITS, DesiredFile, Ownership
 from flightmode.provision.desired.systemd_units import quote_argument
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 _PYTHON: Final = f"{CURRENT}/bin/python3"
@@ -106,6 +107,6 @@ def log_in_to_copy(site: Config) -> str:
     lines = [each for each in render_sandbox(site).splitlines() if each and not each.startswith("#")]
     lines += ["Type=oneshot", f"StandardError=append:{log}"]
     words = ["systemd-run", "--quiet", "--collect", *(f"--property={each}" for each in lines)]
-    return f"""systemctl start {FIREWALL_UNIT}
-{cache}install -m 600 /dev/null {log}
-{join(words)} {_PYTHON} -I -c {quote(_LOG_IN)} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}"""
+    return sh(t"""systemctl start {FIREWALL_UNIT}
+{cache:raw}install -m 600 /dev/null {log}
+{words} {_PYTHON} -I -c {_LOG_IN} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}""")

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.errors.base import shell_quote
 from flightmode.parts.app.project.stale_locks import RENEW
+from flightmode.shell_template import sh
 
 NO_UV: Final = "pip could not install uv"
 NO_PYTHON: Final = "no Python could be installed for"
@@ -112,7 +112,7 @@ def has_failed_on(output: str, package: str) -> bool:
 
 def explain_build(output: str, package_list: str) -> FailureExplanation:
     """Name the cause of a failed build."""
-    text, edit = _unwrap_uv_output(output), f"sensible-editor {shell_quote(package_list)}"
+    text, edit = _unwrap_uv_output(output), sh(t"sensible-editor {package_list}")
     edit = RENEW.get(package_list, edit)
     if OLD_RUN_SCRIPT in output:
         return FailureExplanation(OLD_RUN_SCRIPT, "Bring it up to date.", "flightmode provision")
@@ -164,7 +164,7 @@ def explain_migration(output: str, paths: Sequence[str]) -> FailureExplanation:
     if not name:
         return _explain_missing_tool(output) or FailureExplanation(cause, "", "")
     files = [each for each in paths if each.endswith(".py") and all(m in each for m in marks)]
-    hint = f"sensible-editor {shell_quote(files[0])}" if len(files) == 1 else ""
+    hint = sh(t"sensible-editor {files[0]}") if len(files) == 1 else ""
     return FailureExplanation(cause, "Repair that migration, or the rows that stop it.", hint)
 
 
@@ -235,7 +235,7 @@ def _explain_missing_python(wanted: str) -> FailureExplanation:
     if pin := re.match(r"==(3\.\d+)\.\d+\S* \((\S*(?:runtime\.txt|\.python-version))", wanted):
         remedy = f"Allow each Python {pin[1]}, and commit. Or set `app.python_mirror` to a mirror that has this one."
         line = f"python-{pin[1]}" if pin[2].endswith(".txt") else pin[1]
-        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, f"echo {line} > {shell_quote(pin[2])}")
+        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, sh(t"echo {line} > {pin[2]}"))
     remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
     remedy += " One that is newer than this Flightmode needs a list of your own there."
     return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")

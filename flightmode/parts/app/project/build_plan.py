@@ -17,6 +17,7 @@ from flightmode.parts.app.project.lock_files import LOCK_FILES, read_versions
 from flightmode.parts.app.project.python_version import PythonRange, choose_python
 from flightmode.parts.app.project.stale_locks import find_unmet_requirements, has_old_pdm_hash, refuse_stale_lock
 from flightmode.parts.app.project.survey_inputs import SurveyInputs, read_survey_inputs
+from flightmode.shell_template import sh
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
 _DEBIAN_PYTHONS: Final = ("3.11.2", "3.13.5")
@@ -112,7 +113,7 @@ def _refuse_unused_lock(project: ProjectFiles, file: str) -> None:
         else:
             continue
         text = f"{lock} would be ignored, because the packages come from {file}."
-        raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=f"git log -3 {lock}")
+        raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=sh(t"git log -3 {lock}"))
 
 
 def _apply_lock(project: ProjectFiles, plan: BuildPlan) -> BuildPlan:

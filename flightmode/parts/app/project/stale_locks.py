@@ -17,6 +17,7 @@ from flightmode.parts.app.project import requirements, stale_uv_lock
 from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.lock_files import LINUX, LOCK_FILES, find_lock_files, read_versions
 from flightmode.parts.app.project.python_version import PythonRange
+from flightmode.shell_template import sh
 
 RENEW: Final = {
     "uv.lock": "uv lock",
@@ -34,7 +35,7 @@ def refuse_stale_lock(project: ProjectFiles, python: PythonRange) -> None:
     source = "Pipfile" if lock == "Pipfile.lock" else "pyproject.toml"
     if lock != "pylock.toml" and not project.root.has_file(source):
         text = f"{lock} has no {source} beside it.\nCommit that file, or remove the lock."
-        raise LockStale(text, hint=f"git rm {lock}")
+        raise LockStale(text, hint=sh(t"git rm {lock}"))
     versions = read_versions(project, lock)
     if why := _find_staleness(project, lock, python, versions):
         text = f"{lock} is older than {source}: {why}.\nRun `{RENEW[lock]}`, and commit {lock}."
@@ -50,12 +51,12 @@ def refuse_stale_lock(project: ProjectFiles, python: PythonRange) -> None:
             raise LockStale(
                 f"{file} and {lock} disagree: {why}.\nKeep only the file that you use, or write "
                 "one from the other again. Then commit.",
-                hint=RENEW[lock] if file == "pyproject.toml" else f"git log -3 -- {file} {lock}",
+                hint=RENEW[lock] if file == "pyproject.toml" else sh(t"git log -3 -- {file} {lock}"),
             )
     for file in map(project.path_from_root, filter(project.has_file, LOCK_FILES)):
         if file not in (lock, *others):
             text = f"{file} is not used, because its workspace has {lock}.\nRemove it, and commit."
-            raise LockStale(text, hint=f"git rm {file}")
+            raise LockStale(text, hint=sh(t"git rm {file}"))
 
 
 def find_unmet_requirements(

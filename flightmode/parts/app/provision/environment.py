@@ -10,7 +10,7 @@ from dotenv.parser import Binding, parse_stream
 
 from flightmode.config import Config
 from flightmode.config.rules.environment_rules import VARIABLE
-from flightmode.errors import AppSecretsWrong, shell_quote
+from flightmode.errors import AppSecretsWrong
 from flightmode.model.app.app_environment_placeholders import fill_placeholders
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.parts.app.provision.secret_references import (
@@ -21,6 +21,7 @@ from flightmode.parts.app.provision.secret_references import (
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 from flightmode.pki.private_files import check_private
 from flightmode.provision.credentials.app_login_passwords import build_database_url
+from flightmode.shell_template import sh
 
 _ALWAYS_OURS: Final = ("PORT", "DATABASE_URL")
 _LONGEST_BYTES: Final = 128 * 1024 - 1
@@ -85,7 +86,7 @@ def _read_secrets_file(path: Path) -> str:
             "see docs/how-to/lost-directory.md.\n"
             "For a new application, create it with mode 0600, and add NAME=value lines"
         )
-        raise AppSecretsWrong(text, hint=f"ls -l {shell_quote(path.parent)}")
+        raise AppSecretsWrong(text, hint=sh(t"ls -l {path.parent}"))
     check_private(path)
     try:
         return decode_text_file(path.read_bytes())
@@ -121,7 +122,7 @@ def _binding_line_number(each: Binding) -> int:
 
 
 def _build_secrets_error(path: Path, text: str) -> AppSecretsWrong:
-    return AppSecretsWrong(f"app.secrets_file: {path}: {text}", hint=f"sensible-editor {shell_quote(path)}")
+    return AppSecretsWrong(f"app.secrets_file: {path}: {text}", hint=sh(t"sensible-editor {path}"))
 
 
 def render_environment_file(variables: Mapping[str, str]) -> bytes:

@@ -8,10 +8,11 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import normalize_domain
 from flightmode.config.derived.derive_staging_config import derive_staging_config
-from flightmode.errors import AppSecretsWrong, shell_quote
+from flightmode.errors import AppSecretsWrong
 from flightmode.model.app.app_environment_placeholders import PLACEHOLDER, fill_placeholders
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.provision.environment import read_app_secrets
+from flightmode.shell_template import sh
 
 _KEY: Final = "app.staging.secrets_file"
 _TLS: Final = {"PGSSLMODE": "require", "PGCHANNELBINDING": "require"}
@@ -47,7 +48,7 @@ def read_staging_secrets(config: Config, home: Path) -> dict[str, str]:
         ours, theirs = home / site.app.secrets_file, home / config.app.secrets_file
         if theirs.exists() and ours.samefile(theirs):
             text = f"{_KEY}: {ours} is production's file. Give the site secrets of its own"
-            raise AppSecretsWrong(text, hint=f"ls -l {shell_quote(ours)}")
+            raise AppSecretsWrong(text, hint=sh(t"ls -l {ours}"))
     return found
 
 

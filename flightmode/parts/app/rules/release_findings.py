@@ -5,7 +5,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from shlex import quote
 from typing import Final
 
 from flightmode.parts.app.release_probe.facts import DatabaseFact, FolderFact, KeyFact, QueueFact, ReleaseFacts
@@ -13,6 +12,7 @@ from flightmode.parts.app.release_probe.variable_names import SIGNING_KEY, find_
 from flightmode.parts.app.rules.evicted_queues import suggest_queue_move
 from flightmode.parts.app.rules.named_variables import advise_on_named_variables, describe_given_value
 from flightmode.parts.app.rules.worker_queues import list_heard_queues
+from flightmode.shell_template import sh
 
 _WORKERS: Final = {
     "celery": r"celery\b.*worker",
@@ -262,9 +262,9 @@ def _name_quoted_variables(error: str, facts: ReleaseFacts, setup: ReleaseSetup)
 
 def _suggest_sqlite_place(file: PurePosixPath, facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ...]:
     """The link comes first, because the build's own commands may load the application."""
-    old, new = quote(str(file)), f"~/{quote(file.name)}"
-    copy = f"([ -e {new} ] || [ ! -e {old} ] || cp {old} {new})"
-    link = f"mkdir -p {quote(str(file.parent))} && {copy} && ln -sf {new} {old}"
+    kept = t"~/{file.name}"
+    copy = t"([ -e {kept} ] || [ ! -e {file} ] || cp {file} {kept})"
+    link = sh(t"mkdir -p {file.parent} && {copy} && ln -sf {kept} {file}")
     moved = _format_code(f'that path = "{setup.home}/{file.name}"', facts)
     return (
         "Keep data in PostgreSQL, and tasks at QUEUE_URL. Or give each machine its own file, which gets no backup:",
@@ -494,16 +494,16 @@ def _suggest_folder(place: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup)
     name = place.path.rpartition("/")[2].strip(".") or "media"
     pattern = re.escape(place.setting) or rf"{re.escape(name.rstrip('s'))}s?_(DIR|FOLDER|ROOT|PATH)"
     # Only Django's storage is known to make its folder.
-    make = (
-        f"\n    [app] add to build: mkdir -p ~/{quote(name)}" if place.setting and facts.framework != "django" else ""
-    )
+    needs_folder = place.setting and facts.framework != "django"
+    make = f"\n    [app] add to build: {sh(t'mkdir -p ~/{name}')}" if needs_folder else ""
     if names := _find_variables(facts, place.setting, rf"(\w+_)?{pattern}"):
         return _format_variable(names[0], f"{setup.home}/{name}") + make
     if place.path.startswith("/") or not place.path.strip("./") or place.has_code:
         return _format_code(f'{place.setting or "that path"} = "{setup.home}/{name}"{make}', facts)
-    old, new = quote(place.path), f"~/{quote(name)}"
-    move = "" if place.is_file else f"mkdir -p {old} && cp -rnT {old} {new} && rm -r {old} && "
-    return f"[app] add to the end of build: {move}ln -sf {new} {old}"
+    old = place.path
+    new = t"~/{name}"
+    move = t"" if place.is_file else t"mkdir -p {old} && cp -rnT {old} {new} && rm -r {old} && "
+    return f"[app] add to the end of build: {sh(t'{move}ln -sf {new} {old}')}"
 
 
 def _judge_services(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFinding]:

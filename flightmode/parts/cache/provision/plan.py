@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
-from shlex import quote
 from typing import Final
 
 from flightmode.config import Config
@@ -18,6 +17,7 @@ from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.facts.probe_abilities import render_ability_test
 from flightmode.provision.service_probes.service_health_scripts import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
+from flightmode.shell_template import sh
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
 RENEW_PROXY: Final = ProvisionStep(
@@ -165,7 +165,7 @@ def check_services(config: Config, wanted: DesiredHost) -> Iterator[str]:
         )
     if PROXY in wanted.units:
         knock = KNOCK.format(host="127.0.0.1", port=config.cache.port, hello=b"PING\r\n")
-        yield (
-            f"timeout 10 {PYTHON} -c {quote(knock)} >/dev/null 2>&1 || "
-            'echo "its CACHE_URL reaches no server: flightmode explain FM780"'
+        yield sh(
+            t"timeout 10 {PYTHON} -c {knock} >/dev/null 2>&1 || "
+            t'echo "its CACHE_URL reaches no server: flightmode explain FM780"'
         )

@@ -1,12 +1,11 @@
 """Takes the spare machines for a copy, and removes the copy from them."""
 
 import asyncio
-import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from flightmode.config.derived.derived_values import bootstrap_node_name
-from flightmode.errors import DrillCopyNotRemoved, FlightmodeError, HostRefused, HostUnfit, NotASpare, shell_quote
+from flightmode.errors import DrillCopyNotRemoved, FlightmodeError, HostRefused, HostUnfit, NotASpare
 from flightmode.model.hosts.config_referenced_file import NamedFile
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
@@ -22,6 +21,7 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 
 def wanted_host_states(copy: ClusterDir) -> list[DesiredHost]:
@@ -58,11 +58,11 @@ async def check_ca_file(file: NamedFile | None, copy: ClusterDir, access: Disast
         return
     name, path = bootstrap_node_name(copy.config), locate_on_host(file)
     async with access.connect_to_hosts(copy, wanted_host_states(copy)) as remotes:
-        ran = await remotes[name].run(f"test -f {shlex.quote(path)}")
+        ran = await remotes[name].run(sh(t"test -f {path}"))
     if ran.status != 0:
         here = file.problem or f"{file.source} is not on this computer"
         text = f"the drill needs the file of {file.setting_name}, but {copy.host_of(name)} has no {path}"
-        raise HostUnfit(f"nothing was changed: {text}, and {here}", hint=f"ls -l {shell_quote(file.source)}")
+        raise HostUnfit(f"nothing was changed: {text}, and {here}", hint=sh(t"ls -l {file.source}"))
 
 
 async def claim_machines(copy: ClusterDir, access: DisasterDrillAccess) -> None:
@@ -92,7 +92,7 @@ async def remove_copy(copy: ClusterDir, access: DisasterDrillAccess, report: Rep
     if left:
         name = copy.config.cluster.name
         text = "\n  ".join((f"the copy {name} may still have your customers' data:", *left))
-        gone = f"If you have deleted the machines or the data: rm -r {shell_quote(copy.path.parent)}"
+        gone = f"If you have deleted the machines or the data: {sh(t'rm -r {copy.path.parent}')}"
         raise DrillCopyNotRemoved(f"{text}\n{gone}", hint=removal_command(name))
     delete_directory(copy)
 

@@ -8,13 +8,14 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import DirectoryUnwritable, RequestWrong, shell_quote
+from flightmode.errors import DirectoryUnwritable, RequestWrong
 from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.parts.drills.disaster.copy_config import is_copy_name
 from flightmode.pki import CertificateAuthority, create_missing_secrets
 from flightmode.process import durable_write
+from flightmode.shell_template import sh
 
 _TOML: Final = "flightmode.toml"
 
@@ -41,7 +42,7 @@ def make_directory(name: str, toml: str) -> ClusterDir:
         durable_write.sync_directory(home.parent)
     except OSError as wrong:
         text = f"can't write to {home}: {wrong.strerror}. XDG_STATE_HOME chooses another place"
-        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(home.parent)}") from None
+        raise DirectoryUnwritable(text, hint=sh(t"ls -ld {home.parent}")) from None
     made = reissue_certificates(home)
     return ClusterDir(made.config, made.path)
 
@@ -64,4 +65,4 @@ def delete_directory(copy: ClusterDir) -> None:
 
 def removal_command(name: str) -> str:
     """Return what to type to remove a copy."""
-    return f"flightmode drill disaster --remove {name}"
+    return sh(t"flightmode drill disaster --remove {name}")

@@ -38,6 +38,7 @@ from flightmode.provision.packages.install_postgres_packages import (
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint, insert_before_first_start, restore_step
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import KEPT, plan_uninstall, stop_units_command
+from flightmode.shell_template import sh
 
 RESTORE: Final = "restore production's backups, and delete the storage's key"
 """The title of the step that prints when it began, in Unix time, and then the ancestry file.
@@ -70,7 +71,7 @@ StandardError=append:{_LOG}
 
 def claim_command(name: str) -> str:
     """Return a command that marks a machine as this copy's.  It fails if another was first."""
-    return f"mkdir {ETC} && " + render_durable_write(f"echo {shlex.quote(name)}", MARK)
+    return f"mkdir {ETC} && " + render_durable_write(sh(t"echo {name}"), MARK)
 
 
 def render_firewall_rules(copy: Config, storage: Backup | None = None) -> str:
@@ -130,7 +131,7 @@ def add_drill_steps(
 def _firewall_step(copy: Config) -> ProvisionStep:
     """The fence is PostgreSQL's parent, and does not start without the rules."""
     home = f"{UNITS}/{FENCE}.d"
-    drop_in = render_durable_write(f"printf %s {shlex.quote(_DROP_IN)}", f"{home}/drill.conf")
+    drop_in = render_durable_write(sh(t"printf %s {_DROP_IN}"), f"{home}/drill.conf")
     command = f"{render_durable_write('cat', _RULES)} && mkdir -p {home} && {drop_in}"
     return ProvisionStep("keep PostgreSQL from calling other machines", command, render_firewall_rules(copy).encode())
 
@@ -143,24 +144,25 @@ def _restore_step(
     ca_files: Mapping[str, NamedFile | None],
 ) -> ProvisionStep:
     name = bootstrap_node_name(copy)
-    data_dir, user = locations_of(copy, name).data_dir, shlex.quote(copy.postgres.user)
+    data_dir = locations_of(copy, name).data_dir
+    user = copy.postgres.user
     # What production has set with ALTER SYSTEM came with the data, and overrides flightmode.toml.
     silenced = "".join(f"\n{key} = {quote_conf_value(value)}" for key, value in SILENCED.items())
-    auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
-    silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && {render_flush(auto)}"
+    auto = data_dir / "postgresql.auto.conf"
+    silence = sh(t"printf '%s\\n' {silenced} >> {auto} && {render_flush(sh(t'{auto}')):raw}")
     # The restore trusts the operator's file, and one that was put on the spare by hand.
     trusted = {name: each for name, each in ca_files.items() if each is not None}
-    by_hand = {name: shlex.quote(locate_on_host(each)) for name, each in trusted.items()}
-    trust = "".join(f"[ ! -f {path} ] || cat {path} >> {ROOM}/{name}\n" for name, path in by_hand.items())
-    script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
-{trust}install -d -o {user} -m 0700 {ROOM}/state
+    by_hand = {name: locate_on_host(each) for name, each in trusted.items()}
+    trust = "".join(sh(t"[ ! -f {path} ] || cat {path} >> {ROOM}/{name}\n") for name, path in by_hand.items())
+    script = sh(t"""cp -p {ETC}/secrets/* {ROOM}/secrets/
+{trust:raw}install -d -o {user} -m 0700 {ROOM}/state
 chown {user} {ROOM}/secrets/*
 chgrp {NODE_GROUP} {ROOM}/secrets
 chmod 0750 {ROOM}/secrets
 export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
-{restore_step(copy, name, backup).command}
-{render_as_user(copy.postgres.user, silence)}
-"""
+{restore_step(copy, name, backup).command:raw}
+{render_as_user(user, silence):raw}
+""")
     files = {
         "flightmode.toml": render_restore_toml(production, copy, ROOM),
         "rules.nft": render_firewall_rules(copy, production.backup),

@@ -26,7 +26,6 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestWrong,
     StepFailed,
-    shell_quote,
 )
 from flightmode.errors.base import ErrorCase
 from flightmode.model.drills.drill import DrillKind, DrillMeasurements, DrillResultRecord, DrillVerdict
@@ -47,6 +46,7 @@ from flightmode.pki import read_private_text
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.plan_cluster_from_backup import BackupStartPoint
 from flightmode.provision.step import RUN_AGAIN
+from flightmode.shell_template import sh
 
 _REASON_MAX: Final = 300
 _CLOCKS_S: Final = 60.0
@@ -223,7 +223,7 @@ class DisasterDrill:
             self._restore = news
             self.report(replace(news, said=""))
             if self.left is not None:
-                watch = f"flightmode status --config {shell_quote(self.left.path)}"
+                watch = sh(t"flightmode status --config {self.left.path}")
                 self.report(f"the standby copies the data next. To watch it: {watch}")
         elif not isinstance(news, Provisioned):
             self.report(news)

@@ -7,13 +7,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import EntryFilesUnusable, RecordUnreadable, shell_quote
+from flightmode.errors import EntryFilesUnusable, RecordUnreadable
 from flightmode.model.web.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
 from flightmode.parts.entry.rules.haproxy_config import render_haproxy_config
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 
@@ -44,7 +45,7 @@ class EntryStateDir:
         except FileNotFoundError:
             return None
         except RecordUnreadable:
-            hint = f"sudo rm {shell_quote(self._plan)}"
+            hint = sh(t"sudo rm {self._plan}")
             raise EntryFilesUnusable(f"{self._plan} is damaged", hint=hint) from None
 
     def read_file(self, name: str) -> bytes:

@@ -1,12 +1,12 @@
 """The web entry's steps in a change of the machines."""
 
-from flightmode.errors import shell_quote
 from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.entry.operations.drain_leaving_machines import drain_leaving_machines
 from flightmode.parts.entry.operations.remove_entries import raise_if_entry_kept, remove_entries
 from flightmode.parts.entry.operations.temporary_drain import drain_for_operation, end_operation_drain
 from flightmode.parts.entry.provision.operator_files import entry_tls_dir
+from flightmode.shell_template import sh
 
 
 def _list_next_steps(rollout: Rollout) -> list[str]:
@@ -22,7 +22,7 @@ def _list_next_steps(rollout: Rollout) -> list[str]:
     return [
         *([] if cluster_dir.config.app.command else [start]),
         *([] if entry.dns.provider else ["Point the DNS records of your domains at the web entry."]),
-        f"Check the web entry on {names}: flightmode entry --config {shell_quote(cluster_dir.path)}",
+        f"Check the web entry on {names}: {sh(t'flightmode entry --config {cluster_dir.path}')}",
     ]
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Final
 
-from flightmode.errors import EntryRequestChanged, EntryUnfinished, RequestWrong, shell_quote
+from flightmode.errors import EntryRequestChanged, EntryUnfinished, RequestWrong
 from flightmode.model.web.entry import MachineDrain
 from flightmode.model.web.entry_overview import DRAIN_PATH, MAINTENANCE_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
@@ -15,6 +15,7 @@ from flightmode.parts.entry.operations.node_requests import fetch_overview, post
 from flightmode.parts.entry.rules import drain_progress
 from flightmode.parts.entry.rules.drain_progress import PendingCondition
 from flightmode.parts.entry.rules.overview_queries import client_cache_time_s, dns_change_time_s, machine_addresses
+from flightmode.shell_template import sh
 
 USUAL_S: Final = 180
 """The default time limit.  The time for DNS changes and for the TTL comes on top."""
@@ -52,11 +53,11 @@ async def drain_machine(
         within_s = USUAL_S + (0 if app_only else dns_s)
     waited = await wait_for_rule(cluster, before, _DrainWaitRule(request, accepted["revision"]), within_s, report)
     if waited.left:
-        same = f"{shell_quote(machine)}{' --app-only' if app_only else ''}"
+        same = [machine, "--app-only"] if app_only else [machine]
         raise EntryUnfinished(
             f"{machine} is not quiet after {within_s:g} s:{waited.pending_text}\n"
-            f"The drain stays. Wait again, or end it with `flightmode undrain {shell_quote(machine)}`.",
-            hint=f"flightmode drain {same} --within {max(600, round(2 * within_s))}",
+            f"The drain stays. Wait again, or end it with `{sh(t'flightmode undrain {machine}')}`.",
+            hint=sh(t"flightmode drain {same} --within {max(600, round(2 * within_s))}"),
         )
     return EntryChangeResult(waited.took_s, tuple(drain_progress.list_drain_caveats(waited.seen, request)))
 
@@ -155,4 +156,4 @@ def _refuse_unknown_machine(seen: EntryOverview, machine: str, verb: str) -> Non
         return
     text = f"no entry runs on a machine {machine!r}; choose from: {', '.join(names)}"
     close = get_close_matches(machine.strip().lower(), names, n=1)
-    raise RequestWrong(text, hint=f"flightmode {verb} {close[0]}" if close else "flightmode entry")
+    raise RequestWrong(text, hint=sh(t"flightmode {verb} {close[0]}") if close else "flightmode entry")

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from flightmode.config.derived.derive_entry_site import site_of
-from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable, shell_quote
+from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable
 from flightmode.model.web.entry import EntrySite, concrete_host_name
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY, SETTINGS, EntrySettings
 from flightmode.operations.clients.ssh import connect_to_hosts
@@ -23,6 +23,7 @@ from flightmode.provision.apply import run_plans
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 _STOPPED: Final = "stopped"
@@ -38,7 +39,7 @@ def raise_if_entry_kept(rollout: Rollout) -> None:
         raise EntryUnfinished(
             f"customers may still connect to the web entry on {' and '.join(rollout.kept)}, so it "
             "was not removed: see above. Everything else is done",
-            hint=f"flightmode provision --config {shell_quote(rollout.cluster_dir.path)}",
+            hint=sh(t"flightmode provision --config {rollout.cluster_dir.path}"),
         )
 
 
@@ -123,7 +124,7 @@ def _format_kept_entry(cluster_dir: ClusterDir, host: DesiredHost, reasons: Sequ
     listed = "".join(f"\n  {each}" for each in reasons)
     return (
         f"{host.name} keeps its web entry, because customers may still connect to it:{listed}\n"
-        f"Later, run again: flightmode provision --config {shell_quote(cluster_dir.path)}\n"
+        f"Later, run again: {sh(t'flightmode provision --config {cluster_dir.path}')}\n"
         f"{format_force_hint(cluster_dir, host)}"
     )
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config.derived.derive_entry_site import entry_machines
-from flightmode.errors import DrainRefused, EntryUnfinished, RequestRefused, RequestWrong, shell_quote
+from flightmode.errors import DrainRefused, EntryUnfinished, RequestRefused, RequestWrong
 from flightmode.model.web.entry import MachineDrain
 from flightmode.model.web.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
@@ -25,6 +25,7 @@ from flightmode.parts.entry.operations.drain import drain_machine
 from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
 from flightmode.parts.entry.rules import drain_progress, drain_requests
 from flightmode.parts.entry.rules.overview_queries import classify_entries, dns_change_time_s, machine_addresses
+from flightmode.shell_template import sh
 
 _STORED_WITHIN_S: Final = 60.0
 _MAY_NEVER_END: Final = ("requests", "customers")
@@ -62,7 +63,7 @@ async def drain_for_operation(cluster_dir: ClusterDir, machine: str, again: str,
         yield
     except BaseException:
         if record.exists():
-            undrain = f"flightmode undrain {machine} --config {shell_quote(cluster_dir.path)}"
+            undrain = sh(t"flightmode undrain {machine} --config {cluster_dir.path}")
             text = f"{machine} may still be drained.\nTo continue: {again}\nTo give up: {undrain}"
             report(Caution(text))
         raise

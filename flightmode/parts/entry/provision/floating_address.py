@@ -6,12 +6,13 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import floating_address_of
-from flightmode.errors import EntryFileWrong, shell_quote
+from flightmode.errors import EntryFileWrong
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.model.web.entry_controller_settings import USER
 from flightmode.model.web.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
 from flightmode.pki import read_private_text
 from flightmode.provision.desired.systemd_units import quote_argument
+from flightmode.shell_template import sh
 
 _ELF: Final = b"\x7fELF"
 
@@ -31,7 +32,7 @@ def read_hook_files(config: Config, home: Path, *, of_entry: bool) -> dict[str, 
     elif floating.hook in CLOUDS:
         raise EntryFileWrong(
             f"{secret} is missing or empty: entry.floating needs the API token for {floating.hook}",
-            hint=f"sensible-editor {shell_quote(secret)}",
+            hint=sh(t"sensible-editor {secret}"),
         )
     return files
 
@@ -50,7 +51,7 @@ def _read_hook_program(path: Path) -> bytes:
     except ValueError as wrong:
         why = str(wrong)
     text = f'entry.floating.hook = "own" needs the program {path}: {why}'
-    raise EntryFileWrong(text, hint=f"sensible-editor {shell_quote(path)}")
+    raise EntryFileWrong(text, hint=sh(t"sensible-editor {path}"))
 
 
 def hook_packages(floating: FloatingSettings | None) -> tuple[str, ...]:

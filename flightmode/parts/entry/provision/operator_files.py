@@ -21,7 +21,6 @@ from flightmode.errors import (
     EntryFileWrong,
     FlightmodeError,
     SiteCertificateInvalid,
-    shell_quote,
 )
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.text.plural import format_count
@@ -37,6 +36,7 @@ from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
 from flightmode.pki.validate_site_certificate import validate_and_order_pem
 from flightmode.provision.desired.desired_state import HostBundle
+from flightmode.shell_template import sh
 
 _FEW_THREADS: Final = 3
 _ROOTS: Final = f"secrets/{CA_SECRET}"
@@ -185,7 +185,7 @@ def read_maintenance_page(config: Config, home: Path) -> dict[str, bytes]:
         content = decode_text_file(path.read_bytes()).encode()
     except OSError as wrong:
         text = f"entry.maintenance_page: {path} can't be read: {wrong.strerror}"
-        raise EntryFileWrong(text, hint=f"ls -ld {shell_quote(path)}") from None
+        raise EntryFileWrong(text, hint=sh(t"ls -ld {path}")) from None
     except ValueError as wrong:
         raise _wrong_file_error(path, f"entry.maintenance_page: {path} can't be used: {wrong}") from None
     if not content.strip():
@@ -222,7 +222,7 @@ def read_dns_credentials(config: Config, home: Path) -> dict[str, bytes]:
     try:
         check_credentials(provider, text)
     except DnsSettingsInvalid as wrong:
-        raise DnsSettingsInvalid(wrong.message, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise DnsSettingsInvalid(wrong.message, hint=sh(t"sensible-editor {path}")) from None
     return {f"secrets/{DNS_SECRET}": f"{text}\n".encode()}
 
 
@@ -244,4 +244,4 @@ def _require_private_file(path: Path, why: str) -> None:
 
 
 def _wrong_file_error(path: Path, text: str) -> EntryFileWrong:
-    return EntryFileWrong(text, hint=f"sensible-editor {shell_quote(path)}")
+    return EntryFileWrong(text, hint=sh(t"sensible-editor {path}"))

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.errors import shell_quote
 from flightmode.health import entry_finding_codes as lacks
 from flightmode.health.client_findings import FAILS_S, sanitize_remote_text
 from flightmode.health.customer_impact import has_no_primary, is_rolling_out
@@ -22,6 +21,7 @@ from flightmode.parts.entry.rules.overview_queries import (
     longest_ttl_s,
 )
 from flightmode.parts.entry.rules.site_facts import FOLLOWS_S, EntryMachineFacts, SiteFacts, site_facts_of
+from flightmode.shell_template import sh
 
 _DEPLOY: Final = "flightmode deploy"
 _SHARE: Final = 0.25
@@ -80,7 +80,7 @@ def _check_whole_site(entry: SiteFacts) -> Finding | None:
     if not fails:
         return None
     spare = next((e.name for e in entry.machines if e.drain is not None and e.app_is_up), None)
-    remedy = f"flightmode undrain {shell_quote(spare)}" if spare and _has_no_app(entry) else None
+    remedy = sh(t"flightmode undrain {spare}") if spare and _has_no_app(entry) else None
     found = lacks.SiteFails.build_finding(f"your site is down: {_describe_site_failure(entry)}", remedy=remedy)
     if entry.is_probed and not all(each.is_down(FAILS_S) for each in health):
         text = f"your site has just stopped answering, perhaps for a restart: {_describe_site_failure(entry)}"
@@ -262,7 +262,7 @@ def check_drains_and_maintenance(facts: HealthFacts) -> Iterator[Finding]:
     for name, drain in ((each.name, each.drain) for each in entry.machines):
         if drain is not None:
             text = f"{name} has been drained for {humanize_duration(entry.seconds_since(drain.wall_s))}"
-            remedy = f"flightmode undrain {shell_quote(name)}"
+            remedy = sh(t"flightmode undrain {name}")
             text += _author_suffix(drain.by)
             if drain.is_behind and name in facts.evidence.expected.app_machines:
                 text += ": it has missed a deploy, and gets the current release by itself when it is back"

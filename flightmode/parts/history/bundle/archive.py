@@ -17,7 +17,7 @@ from typing import Any, Final
 import tomlkit
 
 from flightmode import __version__
-from flightmode.errors import BundleUnsafe, DirectoryUnwritable, FilesAlreadyExist, FlightmodeError, shell_quote
+from flightmode.errors import BundleUnsafe, DirectoryUnwritable, FilesAlreadyExist, FlightmodeError
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir, read_config_text
 from flightmode.operations.local.node_addresses import QuickConfig
@@ -26,6 +26,7 @@ from flightmode.parts.history.bundle.collect_logs import POSTGRES_LOG, Collected
 from flightmode.parts.history.bundle.known_secrets import SHORTEST, all_encoded_forms, read_local_secrets
 from flightmode.parts.history.bundle.redact import REMOVED, redact_secrets
 from flightmode.parts.history.bundle.redact_postgres_log import redact_postgres_log
+from flightmode.shell_template import sh
 
 MANIFEST: Final = "manifest.json"
 _FOLDER: Final = "flightmode-bundle"
@@ -175,10 +176,10 @@ def check_no_secrets(archive: bytes, forms: Collection[str]) -> None:
 
 def _check_target_writable(target: Path) -> None:
     if os.path.lexists(target):
-        raise FilesAlreadyExist(f"{target} already exists", hint=f"ls -l {shell_quote(target)}")
+        raise FilesAlreadyExist(f"{target} already exists", hint=sh(t"ls -l {target}"))
     if not os.access(target.parent, os.W_OK):
         text = f"can't write into {target.parent}"
-        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(target.parent)}")
+        raise DirectoryUnwritable(text, hint=sh(t"ls -ld {target.parent}"))
 
 
 def _save_archive(archive: bytes, target: Path) -> None:
@@ -193,4 +194,4 @@ def _save_archive(archive: bytes, target: Path) -> None:
                 raise
     except OSError as wrong:
         text = f"can't write {target}: {wrong.strerror}"
-        raise DirectoryUnwritable(text, hint=f"df -h {shell_quote(target.parent)}") from None
+        raise DirectoryUnwritable(text, hint=sh(t"df -h {target.parent}")) from None

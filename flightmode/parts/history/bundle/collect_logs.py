@@ -1,11 +1,11 @@
 """Reads one machine's logs and secrets, over SSH or on this machine."""
 
 import os
-import shlex
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from flightmode import process
@@ -18,6 +18,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.history.bundle.known_secrets import extract_secrets
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 
 POSTGRES_LOG: Final = "postgres.log"
 MOST_BYTES: Final = 40_000_000
@@ -110,35 +111,36 @@ async def read_secrets_and_logs(
 
 def _print_secrets_script(cluster_dir: ClusterDir, name: str) -> str:
     """The script that prints the name and the content of each file of secrets."""
-    room = shlex.quote(str(cluster_dir.node_locations(name).secrets_dir))
+    room = cluster_dir.node_locations(name).secrets_dir
     others = (
         [] if _is_local_demo_host(cluster_dir, name) else [app_paths.ENVIRONMENT, app_paths.STAGING.environment_file]
     )
-    return (
-        f"set -e; ls {room} >/dev/null; for f in {room}/* {shlex.join(others)}; do "
-        'if [ -f "$f" ]; then printf "%s " "${f##*/}"; base64 -w0 <"$f"; echo; fi; done'
+    return sh(
+        t"set -e; ls {room} >/dev/null; for f in {room}/* {others}; do "
+        t'if [ -f "$f" ]; then printf "%s " "${{f##*/}}"; base64 -w0 <"$f"; echo; fi; done'
     )
 
 
 def _list_log_scripts(cluster_dir: ClusterDir, name: str, from_s: float, to_s: float) -> Iterator[tuple[str, str]]:
     """Yield the name of each file, and the script that prints it."""
     state_dir, node = cluster_dir.node_locations(name).state_dir, cluster_dir.config.nodes.get(name)
-    state, first, last = shlex.quote(str(state_dir)), int(from_s), int(to_s) + 1
+    first = int(from_s)
+    last = int(to_s) + 1
     yield "versions.txt", _VERSIONS
     if node is not None:
         # Whole files, because a line may refer to an earlier one.
-        journal = _rotated_logs_script(f"{state}/journal.jsonl", first, last)
-        yield "journal.jsonl", _wrap_to_run_as_owner(state, journal)
+        journal = _rotated_logs_script(state_dir / "journal.jsonl", first, last)
+        yield "journal.jsonl", _wrap_to_run_as_owner(state_dir, journal)
         # An older release keeps no archive.
-        has_archive = f'set -- {state}/{ARCHIVE}*; [ -e "$1" ] || exit 0'
-        archive = _rotated_logs_script(f"{state}/{ARCHIVE}", first, last)
-        yield ARCHIVE, _wrap_to_run_as_owner(state, f"{has_archive}; {archive}")
+        has_archive = sh(t'set -- {state_dir / ARCHIVE}*; [ -e "$1" ] || exit 0')
+        archive = _rotated_logs_script(state_dir / ARCHIVE, first, last)
+        yield ARCHIVE, _wrap_to_run_as_owner(state_dir, f"{has_archive}; {archive}")
     if node is not None and node.kind is NodeKind.DATABASE:
-        rotated = _wrap_to_run_as_owner(state, _rotated_logs_script(f"{state}/{POSTGRES_LOG}", first, last))
+        rotated = _wrap_to_run_as_owner(state_dir, _rotated_logs_script(state_dir / POSTGRES_LOG, first, last))
         yield POSTGRES_LOG, f"{rotated} | {_time_range_filter(first, last)}"
     if _is_local_demo_host(cluster_dir, name):
         for path in sorted(state_dir.parent.glob("*.log")):
-            yield path.name, f"cat {shlex.quote(str(path))}"
+            yield path.name, sh(t"cat {path}")
         return
     journalctl = f"journalctl -q --no-pager --utc -o short-iso-precise -S @{first} -U @{last}"
     units = " ".join(f"-u 'flightmode-{each}.service'" for each in _SERVICES)
@@ -146,19 +148,19 @@ def _list_log_scripts(cluster_dir: ClusterDir, name: str, from_s: float, to_s: f
     yield "kernel.log", f"{journalctl} -p warning _TRANSPORT=kernel"
 
 
-def _wrap_to_run_as_owner(directory: str, script: str) -> str:
+def _wrap_to_run_as_owner(directory: Path, script: str) -> str:
     """Make root run the script as the directory's owner, who may have put links there."""
-    owner = f"$(stat -Lc '--reuid=%u --regid=%g' {directory})"
-    drop = f'[ "$(id -u)" != 0 ] || set -- setpriv {owner} --clear-groups --'
-    return f'(set --; {drop}; cd / && "$@" sh -c {shlex.quote(script)})'
+    owner = t"$(stat -Lc '--reuid=%u --regid=%g' {directory})"
+    drop = t'[ "$(id -u)" != 0 ] || set -- setpriv {owner} --clear-groups --'
+    return sh(t'(set --; {drop}; cd / && "$@" sh -c {script})')
 
 
-def _rotated_logs_script(path: str, first: int, last: int) -> str:
+def _rotated_logs_script(path: Path, first: int, last: int) -> str:
     """The script that prints those of a log's files that overlap the period, oldest first."""
-    return (
-        f'ls -tr {path}* | while read -r f; do t=$(stat -c %Y "$f"); '
-        f'if [ "$t" -ge {first} ]; then gzip -dcf "$f"; echo; fi; '
-        f'if [ "$t" -gt {last} ]; then break; fi; done'
+    return sh(
+        t'ls -tr {path}* | while read -r f; do t=$(stat -c %Y "$f"); '
+        t'if [ "$t" -ge {first} ]; then gzip -dcf "$f"; echo; fi; '
+        t'if [ "$t" -gt {last} ]; then break; fi; done'
     )
 
 

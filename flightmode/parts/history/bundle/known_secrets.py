@@ -13,11 +13,12 @@ from urllib.parse import quote, quote_plus, unquote
 
 from dotenv.parser import parse_stream
 
-from flightmode.errors import BundleUnsafe, shell_quote
+from flightmode.errors import BundleUnsafe
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, NOT_SECRET
+from flightmode.shell_template import sh
 
 SHORTEST: Final = 6
 """A shorter value, like `true` or `8000`, would match everywhere."""
@@ -51,7 +52,7 @@ def read_local_secrets(cluster_dir: ClusterDir) -> set[str]:
                     found |= extract_secrets("", Path(each.source).read_bytes())
     except OSError as wrong:
         text = f"{wrong.filename} can't be read, so its secrets can't be removed: {wrong.strerror}"
-        raise BundleUnsafe(text, hint=f"ls -ld {shell_quote(wrong.filename)}") from None
+        raise BundleUnsafe(text, hint=sh(t"ls -ld {wrong.filename}")) from None
     return found
 
 

@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
-from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer, shell_quote
+from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer
 from flightmode.model.monitoring import history_record
 from flightmode.model.monitoring.history_record import HistoryPage, UptimePage
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.operations.clients.api import ClusterClient, error_from_response
 from flightmode.parts.history.rules.incidents import Incident
 from flightmode.parts.history.rules.merge_records import MergedRecord, merge_records
+from flightmode.shell_template import sh
 from flightmode.store import codec
 
 _MOST_PAGES: Final = 2000
@@ -105,7 +106,7 @@ def save_postmortem(draft: str, path: Path, *, is_named: bool, overwrite: bool) 
             raise ReportUnwritable(f"can't write {each}: {wrong.strerror}") from wrong
         return each, None if each == path else path
     text = f"{path} exists, and may hold your edits: name another file, or add --overwrite"
-    raise ReportUnwritable(text, hint=f"ls -l {shell_quote(path)}")
+    raise ReportUnwritable(text, hint=sh(t"ls -l {path}"))
 
 
 def _file_has_content(path: Path, draft: str) -> bool:

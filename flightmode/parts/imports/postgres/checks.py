@@ -14,6 +14,7 @@ from flightmode.parts.imports.postgres.search_path_dependents import (
     find_unrefreshable_views,
 )
 from flightmode.parts.imports.postgres.source_inspection import OLDEST
+from flightmode.shell_template import sh
 
 FIXED_PATH_SINCE: Final = 17
 """From this version on, ANALYZE, REINDEX and REFRESH ignore the session's `search_path`."""
@@ -96,7 +97,7 @@ def describe_nonempty_target(database: str, objects: Iterable[str]) -> str:
 def _find_extension_obstacles(theirs: SourceFacts, ours: TargetFacts, request: ImportRequest) -> Iterator[str]:
     for each in theirs.extensions:
         offer = ours.offered.get(each.name)
-        otherwise = f"If you don't use it, add --exclude-extension {each.name}."
+        otherwise = f"If you don't use it, add {sh(t'--exclude-extension {each.name}')}."
         if offer is None:
             yield (f"The primary lacks the extension {each.name}. Install it on every database node. " + otherwise)
         elif not offer.is_trusted and each.name not in (*request.extensions, *_HARMLESS):

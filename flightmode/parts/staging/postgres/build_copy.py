@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode import process
-from flightmode.errors import DataDirModeUnsafe, MomentUnreachable, PostgresCommandFailed, RequestWrong, shell_quote
+from flightmode.errors import DataDirModeUnsafe, MomentUnreachable, PostgresCommandFailed, RequestWrong
 from flightmode.model.backups.staging_copy_record import HOME
 from flightmode.parts.staging.postgres import (
     chown_and_empty_directory,
@@ -40,6 +40,7 @@ from flightmode.postgres.system.os_user import look_up_staging_user
 from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.run_program import run_as_postgres
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
+from flightmode.shell_template import sh
 
 _STARTS_S: Final = 300
 _ANSWER_S: Final = 60.0
@@ -135,7 +136,7 @@ class StagingCopyBuilder:
         for each in (*reversed(above.parents), above):
             if (await process.run_program(("/usr/bin/test", "-x", str(each)), {}, user=user)).status:
                 text = f"the copy's system user, {self.user}, can't enter {each}"
-                raise DataDirModeUnsafe(text, hint=f"chmod o+x {shell_quote(each)}")
+                raise DataDirModeUnsafe(text, hint=sh(t"chmod o+x {each}"))
 
     def prepare_directory(self) -> None:
         """Create the directory for the restore, and delete what an earlier copy left."""

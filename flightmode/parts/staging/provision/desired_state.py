@@ -2,7 +2,6 @@
 
 from collections.abc import Collection
 from dataclasses import replace
-from shlex import quote
 
 from flightmode.config import Config
 from flightmode.model.backups.staging_copy_record import STAGING_USER
@@ -21,6 +20,7 @@ from flightmode.provision.desired.desired_state import (
     unit_files,
 )
 from flightmode.provision.step import ProvisionStep
+from flightmode.shell_template import sh
 
 
 def add_staging_copy(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
@@ -50,11 +50,11 @@ def plan_copy_removal(wanted: DesiredHost, _found: Collection[str]) -> list[Prov
     if not wanted.data_dir:
         return []
     remove = 'rm -rf "$data.staging" "$data.staging.json" "$data.staging.lock"'
-    command = f"""set -e
-systemctl stop {quote(STAGING.replace("@", "@*"))}
-{render_in_data_parent(wanted.data_dir, wanted.postgres_user, remove)}
+    command = sh(t"""set -e
+systemctl stop {STAGING.replace("@", "@*")}
+{render_in_data_parent(wanted.data_dir, wanted.postgres_user, remove):raw}
 rm -f {UNITS}/{STAGING}
-! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
+! nft list table {TABLE:raw} >/dev/null 2>&1 || nft delete table {TABLE:raw}
 ! getent passwd {STAGING_USER} >/dev/null || userdel {STAGING_USER}
-"""
+""")
     return [ProvisionStep("remove the staging copy", command)]

@@ -1,7 +1,6 @@
 """Undoes one transaction in the running cluster."""
 
 import asyncio
-import shlex
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
@@ -37,6 +36,7 @@ from flightmode.postgres.sql.connection import local_connection
 from flightmode.postgres.sql.lenient_text_decoding import UNREADABLE
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.table_name_history import DestructiveEvent
+from flightmode.shell_template import sh
 
 _DEPENDENCIES: Final = 1214
 """pg_shdepend.  It is the only shared catalog that a DROP TABLE changes."""
@@ -277,7 +277,7 @@ def _add_restore_hint(refusal: FlightmodeError, undo: UndoResult) -> UndoRefused
         f"{undo.id} can't be undone exactly, so nothing was changed: {why}\n"
         "To repair it by hand, restore the moment before it, and copy what you need."
     )
-    return UndoRefused(text, hint=f"flightmode restore --at {shlex.quote(moment.astimezone().isoformat(' '))}")
+    return UndoRefused(text, hint=sh(t"flightmode restore --at {moment.astimezone().isoformat(' ')}"))
 
 
 def _delete_empty_csv_files(kept: Path) -> bool:

@@ -33,6 +33,7 @@ from flightmode.postgres.restore.tables.select_dependent_objects import (
 )
 from flightmode.postgres.restore.tables.step_tracker import StepTracker, TableRestoreStep
 from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.shell_template import sh
 
 BESIDE: Final = "restored"
 """The schema that we propose for old rows."""
@@ -72,7 +73,7 @@ class TableRestorePlan:
 def build_name_taken_error(table: SourceTable) -> RequestWrong:
     """Return the error for a table whose name is taken today."""
     other = f"{table.schema}_2" if table.schema.startswith(BESIDE) else BESIDE
-    text = f"the table {table.quoted_name} already exists: add --into {other}, and compare"
+    text = f"the table {table.quoted_name} already exists: add {sh(t'--into {other}')}, and compare"
     return RequestWrong(text, hint="flightmode restore --help")
 
 

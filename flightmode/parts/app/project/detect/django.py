@@ -4,7 +4,6 @@ import ast
 import posixpath
 import re
 from dataclasses import dataclass
-from shlex import quote
 from typing import Final
 
 from flightmode.parts.app.project.committed_files import ProjectFiles
@@ -21,6 +20,7 @@ from flightmode.parts.app.project.detect.python_modules import (
     list_string_literals,
     read_constant,
 )
+from flightmode.shell_template import sh
 
 SETTINGS_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
 RETRY_MIDDLEWARE: Final = "flightmode_client.django.RetryMiddleware"
@@ -131,7 +131,7 @@ def describe_django(
     found: ProjectDescription,
 ) -> None:
     """Add the settings module, the server, the migration and the static files."""
-    manage = f"python {quote(django.manage)}"
+    manage = sh(t"python {django.manage}")
     if django.name:
         found.guesses.append(f"This is a Django project, with the settings {django.name}.")
         found.environment[SETTINGS_VARIABLE] = django.name
@@ -169,11 +169,11 @@ def _choose_server(django: DjangoProject, modules: dict[str, ProjectModule], pac
 
 def build_wsgi_command(target: str) -> str:
     """Threads keep a worker answering while its requests wait for a failover."""
-    return f"gunicorn {quote(target)} --bind 127.0.0.1:$PORT --workers 2 --threads 25 --timeout 60"
+    return sh(t"gunicorn {target} --bind 127.0.0.1:$PORT --workers 2 --threads 25 --timeout 60")
 
 
 def build_asgi_command(target: str) -> str:
-    return f"uvicorn {quote(target)} --host 127.0.0.1 --port $PORT --workers 2"
+    return sh(t"uvicorn {target} --host 127.0.0.1 --port $PORT --workers 2")
 
 
 def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, found: ProjectDescription) -> None:

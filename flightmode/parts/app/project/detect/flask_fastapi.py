@@ -4,7 +4,6 @@ import ast
 import posixpath
 import re
 from collections.abc import Iterator
-from shlex import quote
 from typing import Final
 
 from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
@@ -18,6 +17,7 @@ from flightmode.parts.app.project.detect.python_modules import (
     is_script_or_migration,
     read_constant,
 )
+from flightmode.shell_template import sh
 
 _CLASSES: Final = {"Flask": "Flask", "APIFlask": "Flask", "FastAPI": "FastAPI"}
 _USUAL_FILES: Final = ("wsgi", "asgi", "main", "app", "application", "autoapp", "run", "server")
@@ -147,12 +147,12 @@ def _describe_migration(
         found.environment.setdefault("PYTHONPATH", ".")
     elif scripts and "flask-migrate" in packages and "current_app" in scripts[0].text:
         folder = posixpath.dirname(scripts[0].path)
-        option = "" if folder == "migrations" else f" --directory {quote(folder)}"
-        found.migrate.append(f"flask db upgrade{option}")
+        option = t"" if folder == "migrations" else t" --directory {folder}"
+        found.migrate.append(sh(t"flask db upgrade{option}"))
     elif scripts:
         is_usual = not configs or "alembic.ini" in configs
-        option = "" if is_usual else f" -c {quote(configs[0])}"
-        found.migrate.append(f"python -m alembic{option} upgrade head")
+        option = t"" if is_usual else t" -c {configs[0]}"
+        found.migrate.append(sh(t"python -m alembic{option} upgrade head"))
         found.guesses.append(
             f"The draft assumes that {scripts[0].path} uses the application's database, not one in alembic.ini."
         )

@@ -3,12 +3,12 @@
 import posixpath
 import re
 from collections.abc import Iterator
-from shlex import quote
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.detect.description import ProjectDescription
+from flightmode.shell_template import sh
 
 _FOLDERS: Final = (".", "frontend", "client", "web", "ui", "../frontend", "../client", "../web")
 _TOOLS: Final = {
@@ -115,6 +115,6 @@ def _build_command(project: ProjectFiles, folder: str) -> str:
     install = _TOOLS.get(next(locks, ""), "npm install")
     # The front end has the same origin as its API, so a URL for development becomes a path.
     urls = _LOCAL_URL.findall(project.read_text(f"{folder}/.env"))
-    variables = "".join(f"{name}={path} " for name, path in urls)
-    enter = "" if folder == "." else f"cd {quote(folder)} && "
+    variables = "".join(sh(t"{name}={path} ") for name, path in urls)
+    enter = "" if folder == "." else sh(t"cd {folder} && ")
     return f"{enter}{install} && {variables}{install.split()[0]} run build"

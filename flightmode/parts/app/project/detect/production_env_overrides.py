@@ -3,7 +3,6 @@
 import io
 import re
 from collections.abc import Sequence
-from shlex import quote
 from typing import Final
 
 from dotenv import dotenv_values
@@ -12,6 +11,7 @@ from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
 from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.env_variables import EnvVariableUse
+from flightmode.shell_template import sh
 
 _OPPOSITES: Final = {"True": "False", "true": "false", "TRUE": "FALSE", "1": "0", "on": "off", "yes": "no"}
 _RANDOM: Final = re.compile(
@@ -102,7 +102,7 @@ def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], 
         if found.dockerfile:
             found.gaps.append(f"{path} is for development, and the image would have it. Add it to .dockerignore.")
         else:
-            found.build.insert(0, f"rm -f {quote(path)}")
+            found.build.insert(0, sh(t"rm -f {path}"))
             found.guesses.append(f"{path} is in git and is for development, so the build removes it.")
         for name in sorted(required & values.keys() - local - {*found.generated}):
             if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):

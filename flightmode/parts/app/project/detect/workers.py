@@ -3,7 +3,6 @@
 import ast
 import re
 from collections.abc import Iterator
-from shlex import quote
 
 from flightmode.parts.app.project.committed_files import ProjectFiles
 from flightmode.parts.app.project.detect import platform_files
@@ -11,6 +10,7 @@ from flightmode.parts.app.project.detect.description import ProjectDescription
 from flightmode.parts.app.project.detect.flask_fastapi import find_import_root
 from flightmode.parts.app.project.detect.procfile import add_worker
 from flightmode.parts.app.project.detect.python_modules import ProjectModule, dotted_module_name, is_script_or_migration
+from flightmode.shell_template import sh
 
 
 def describe_workers(
@@ -24,7 +24,7 @@ def describe_workers(
     elif applications:
         *_, path, name = applications[0]
         target = f"{dotted_module_name(path, find_import_root(modules, path))}:{name}"
-        celery = f"celery --app {quote(target)}"
+        celery = sh(t"celery --app {target}")
         add_worker(found, "celery", f"{celery} worker --loglevel INFO --concurrency 2")
         schedule = r"beat_?schedule|add_periodic_task|django_celery_beat"
         if any(re.search(schedule, each.text, re.IGNORECASE) for each in modules.values()):

@@ -207,3 +207,9 @@ def test_two_locks_must_agree() -> None:
 def test_a_pipfile_counts_beside_a_pyproject_with_only_settings() -> None:
     files = {"Pipfile": SAMPLES["pipenv"].text, "pyproject.toml": "[tool.ruff]"}
     assert plan_build(make_project(files)).installer is PackageInstaller.PIPENV
+
+
+def test_the_hint_quotes_the_name_of_an_ignored_lock() -> None:
+    with pytest.raises(LockStale) as raised:
+        plan_build(make_project({"pyproject.toml": STANDARD, "pylock.live (1).toml": ""}))
+    assert raised.value.hint_text == "git log -3 'pylock.live (1).toml'"
