@@ -20,6 +20,7 @@ from flightmode.provision.release.read_installed_source import hash_files
 from hosts.calm_release import stretch_times
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, made_once
+from hosts.python_mirror import mirror_variables
 
 CHECKOUT = Path(__file__).parents[1]
 VERSION = f"{version.NEXT}.dev0+stories"
@@ -42,7 +43,7 @@ class Installation:
     def environment(self) -> dict[str, str]:
         """The variables with which `flightmode` runs from this copy, and gives it to hosts."""
         ours = {"PYTHONPATH": str(self.home / "site"), "XDG_CACHE_HOME": str(self.downloads)}
-        return {**os.environ, **ours}
+        return {**os.environ, **mirror_variables(), **ours}
 
 
 def installation(cache: Path = CACHE, stamp: str = VERSION, *, is_calm: bool = False) -> Installation:

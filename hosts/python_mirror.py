@@ -1,4 +1,4 @@
-"""Serves Pythons to uv, as `app.python_mirror` names them.  They are packed from conda-forge's.
+"""Offers Pythons to uv, as `app.python_mirror` names them, and to `provision`.  They are packed from conda-forge's.
 
 uv's own list has the checksums of its own archives.  So this mirror brings a list too.
 """
@@ -21,6 +21,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from chaos.programs import bin_dir
+from flightmode.provision.release.interpreter import MIRROR
+from flightmode.provision.release.package_lock import PYTHON
 from hosts.image import CACHE, made_once
 
 MINORS: Final = ("3.12", "3.14")
@@ -47,7 +49,7 @@ def serve_pythons(address: str = "127.0.0.1", minors: Sequence[str] = MINORS) ->
     ):
         url, downloads = f"http://{address}:{server.server_port}", {}
         for minor in minors:
-            home = made_once(CACHE, f"python-{minor}-{_RECIPE}", partial(_pack_python, minor))
+            home = _pack_once(minor)
             Path(room, minor).symlink_to(home)
             entry = json.loads((home / "entry.json").read_text())
             downloads[minor] = entry | {"url": f"{url}/{minor}/{_ARCHIVE}"}
@@ -59,6 +61,22 @@ def serve_pythons(address: str = "127.0.0.1", minors: Sequence[str] = MINORS) ->
         finally:
             server.shutdown()
             thread.join()
+
+
+def mirror_variables() -> dict[str, str]:
+    """Return the variables with which `provision` gives hosts the mirror's Python.  It needs no server."""
+    home = _pack_once(PYTHON)
+    entry = json.loads((home / "entry.json").read_text()) | {"url": (home / _ARCHIVE).as_uri()}
+
+    def write_list(draft: Path) -> None:
+        draft.mkdir()
+        (draft / "pythons.json").write_text(json.dumps({PYTHON: entry}))
+
+    return {MIRROR: str(made_once(home, "list", write_list) / "pythons.json")}
+
+
+def _pack_once(minor: str) -> Path:
+    return made_once(CACHE, f"python-{minor}-{_RECIPE}", partial(_pack_python, minor))
 
 
 def _pack_python(minor: str, draft: Path) -> None:

@@ -1,6 +1,6 @@
 """An overlay layer with the checkout's release, installed once for all hosts.
 
-On each host, `provision` creates a virtual environment, and pip fills and compiles it.  This module
+On each host, `provision` unpacks and compiles a Python, and pip fills a virtual environment.  This module
 runs that same command once, in a chroot.  On a host with the layer, the command finds the release
 complete, and only makes it the current one.
 """

@@ -3,29 +3,37 @@
 uv asks the package index for the wheels and their hashes.  The lock keeps only the wheels that a
 supported host can use, and no address.  The installers never share an environment with
 Flightmode, so constraints.txt does not hold for them: they get the newest versions that fit.
+The hosts' Python is the newest in the list of the locked uv.
 """
 
 import json
+import re
 import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator, Sequence
+from compression import zstd
+from contextlib import suppress
+from dataclasses import asdict
 from functools import cache
 from itertools import product
 from pathlib import Path
+from typing import Any
 from urllib.parse import unquote
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 from packaging.utils import parse_wheel_filename
+from uv import find_uv_bin
 
 from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release.binaries_and_platforms import KINDS, HostPlatform
 from flightmode.provision.release.download_dependency_wheels import list_platform_tags
-from flightmode.provision.release.package_lock import LOCK, PYTHON, LockedPackage
+from flightmode.provision.release.interpreter import ORIGIN, select_newest
+from flightmode.provision.release.package_lock import LOCK, PYTHON, LockedPackage, LockedPython
 
 ROOT = Path(__file__).parents[1]
 CONSTRAINTS = ROOT / "requirements" / "constraints.txt"
-HEADER = "# The only wheels that hosts get, with their SHA-256.  Made by `./dev lock`.\n"
+HEADER = "# The only Python and wheels that hosts get, with their SHA-256.  Made by `./dev lock`.\n"
 SYSTEM_PYTHONS = tuple(sorted({system.python for system in SYSTEMS.values()}))
 INSTALLERS = {
     "poetry": ("poetry>=2,<3", SYSTEM_PYTHONS),
@@ -36,6 +44,7 @@ INSTALLERS = {
     "setuptools": ("setuptools<81", ("3.8", "3.9", "3.10", "3.11", "3.12")),
 }
 """Each tool's requirement, and the Pythons that run it, oldest first."""
+_ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 
 
 def list_requirements() -> list[str]:
@@ -72,6 +81,31 @@ def resolve_packages(requirements: Sequence[str], pythons: Sequence[str], *optio
             yield package
 
 
+def read_uv_downloads() -> Any:
+    """Return uv's list of Pythons.  No command of uv prints its checksums, so this finds it in the program."""
+    program = Path(find_uv_bin()).read_bytes()
+    for frame in re.finditer(re.escape(_ZSTD_MAGIC), program):
+        # Those four bytes occur in code too.
+        with suppress(zstd.ZstdError):
+            content = zstd.ZstdDecompressor().decompress(program[frame.start() :])
+            if content.startswith(b'{"cpython-'):
+                return json.loads(content)
+    raise LookupError(f"{find_uv_bin()} no longer holds its list of Pythons as compressed JSON")
+
+
+def resolve_pythons() -> Iterator[LockedPython]:
+    """Yield uv's newest build of `PYTHON` for each supported processor."""
+    newest = select_newest(read_uv_downloads())
+    for machine in sorted({kind.machine for kind in KINDS}):
+        python = newest[machine]
+        yield LockedPython(machine, python.version, python.url.removeprefix(f"{ORIGIN}/"), python.sha256)
+
+
+def render_python(python: LockedPython) -> str:
+    """Render one entry of the lock."""
+    return "".join(("[[pythons]]\n", *(f"{key} = {json.dumps(text)}\n" for key, text in asdict(python).items())))
+
+
 def render_package(table: str, package: LockedPackage) -> str:
     """Render one entry of the lock."""
     fields = {"name": package.name, "version": package.version, "marker": package.marker}
@@ -81,7 +115,8 @@ def render_package(table: str, package: LockedPackage) -> str:
 
 
 if __name__ == "__main__":
-    entries = [
+    entries = [render_python(python) for python in resolve_pythons()]
+    entries += [
         render_package(table, package)
         for table, wanted in (("dependencies", list_requirements()), ("tools", ["uv"]))
         for package in resolve_packages(wanted, [PYTHON], f"--constraints={CONSTRAINTS}")

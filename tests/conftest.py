@@ -47,6 +47,8 @@ os.environ["FLIGHTMODE_NEW_POSTGRES"] = "15"
 os.environ["FLIGHTMODE_AGELESS"] = "1"
 # Stories read the steps of `provision`, and a failed test needs them in its log.
 os.environ["FLIGHTMODE_VERBOSE"] = "1"
+# No test downloads the servers' Python from its origin.  Tests on hosts take it from `hosts.python_mirror`.
+os.environ["FLIGHTMODE_PYTHON_MIRROR"] = "file:///nonexistent"
 # `ssh` ignores HOME, so a wrapper keeps it away from the developer's ~/.ssh.
 os.environ["PATH"] = f"{os.path.dirname(__file__)}/ssh_wrapper{os.pathsep}{os.environ['PATH']}"
 

@@ -8,7 +8,6 @@ from typing import Any
 from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
 from flightmode.postgres.system.environment import parse_environment_file
 from flightmode.provision.apply import Say, run_plans
-from flightmode.provision.commands.apt_install import install_command
 from flightmode.provision.desired.desired_state import TOML, HostRole
 from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, ProvisionStep
@@ -38,9 +37,8 @@ async def inspect_remote_postgres(host: str, data_dir: str, login: SshLogin, say
     link = await SshHost.connect(host, host, login)
     try:
         await refuse_existing_node(host, link)
-        packages = ProvisionStep("install python3-venv", install_command(["python3", "python3-venv"]))
         bring = ProvisionStep(f"install {release.name}", release=True)
-        plan = HostPlan(host, (), (packages, bring), role=HostRole.DATABASE)
+        plan = HostPlan(host, (), (bring,), role=HostRole.DATABASE)
         await run_plans([plan], {host: link}, release, say)
         done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
         told = json.loads(done.out) if done.status == 0 else {}

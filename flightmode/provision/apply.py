@@ -331,7 +331,7 @@ async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None
 
 
 async def _release_install_payload(plan: HostPlan, remote: RemoteHost, release: FlightmodeRelease) -> tuple[str, bytes]:
-    """The wheels that fit this host's Python and processor.  Raises HostUnfit, StepFailed."""
+    """The Python and the wheels that fit this host.  Raises HostUnfit, StepFailed."""
     assert plan.role is not None
     kind = (await inspect_build_host(plan.name, remote)).kind
     archive = await asyncio.to_thread(release.archive_for, kind, plan.role)

@@ -34,6 +34,7 @@ from hosts.installation import installation
 from hosts.lab import Hosts
 from hosts.logs import keep_logs
 from hosts.machine import Disk
+from hosts.python_mirror import mirror_variables
 from hosts.release_layer import release_layer
 from tests.toml_edits import add_settings
 from tests.wait import until, until_blocking
@@ -278,7 +279,7 @@ def founder(
 def bare_founder() -> Iterator[Founder]:
     """Boot bare hosts, and use the checkout's `flightmode`.  `provision` must build everything."""
     with booted(dict.fromkeys(MACHINES, Disk((image(),)))) as hosts:
-        yield Founder(hosts, hosts.scratch_dir / "cluster")
+        yield Founder(hosts, hosts.scratch_dir / "cluster", {**os.environ, **mirror_variables()})
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from flightmode.provision.release.binaries_and_platforms import FENCE, WAL
 from flightmode.provision.release.published_wheel import name_wheel
 from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, pack_wheel, unpack_wheel
 from hosts.installation import CHECKOUT
+from hosts.python_mirror import mirror_variables
 from tests.operator_machine import repository, without_cargo
 from tests.wait import until_blocking
 
@@ -48,7 +49,9 @@ class NewLaptop:
 def install_laptop(home: Path) -> NewLaptop:
     """Install the pure wheel, which has a compiled one beside it.  Flightmode gets none of the tests' settings."""
     kept = {name: value for name, value in without_cargo(home).items() if not name.startswith(("FLIGHTMODE", "SSH"))}
-    laptop = NewLaptop(home, {**kept, "FLIGHTMODE_WRAP": "0", "SSH_AUTH_SOCK": str(home / "agent")})
+    laptop = NewLaptop(
+        home, {**kept, **mirror_variables(), "FLIGHTMODE_WRAP": "0", "SSH_AUTH_SOCK": str(home / "agent")}
+    )
     repository(home / "git")
     laptop.run(sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", "dist", "./git")
     shutil.rmtree(home / "git")

@@ -13,6 +13,7 @@ import pytest
 from flightmode.provision.release.cargo import PROFILE
 from flightmode.provision.release.compile_on_host import BUILDS
 from flightmode.version import NEXT
+from hosts.python_mirror import mirror_variables
 from tests.hosts.machines import MACHINES, NODES, Founder, bare_founder, missing
 from tests.operator_machine import repository, without_cargo, without_linux
 
@@ -50,7 +51,7 @@ def with_compiler(me: Founder) -> list[str]:
 
 def test_one_host_compiles_once_for_an_operator_without_rust(tmp_path: Path) -> None:
     # cargo's dev profile saves minutes, unless the variable asks for another one.
-    environment = {PROFILE: "dev", **without_cargo(tmp_path)}
+    environment = {PROFILE: "dev", **without_cargo(tmp_path), **mirror_variables()}
     version = f"{NEXT}.dev202601020304+g{install(tmp_path, environment)[:8]}"
     without_linux(tmp_path)
     environment["PYTHONPATH"] = str(tmp_path)

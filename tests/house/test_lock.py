@@ -9,7 +9,7 @@ from packaging.utils import canonicalize_name
 
 from flightmode.provision.release.binaries_and_platforms import KINDS
 from flightmode.provision.release.package_lock import LOCK, PYTHON, read_own_lock
-from requirements.write_lock import CONSTRAINTS, INSTALLERS, ROOT, can_use, list_requirements
+from requirements.write_lock import CONSTRAINTS, INSTALLERS, ROOT, can_use, list_requirements, resolve_pythons
 
 PACKAGES = (*read_own_lock().dependencies, *read_own_lock().tools)
 REMEDY = "run ./dev lock"
@@ -19,6 +19,11 @@ def test_each_locked_version_is_the_one_that_the_tests_run_with() -> None:
     lines = re.findall(r"(?m)^(\S+)==(\S+)$", CONSTRAINTS.read_text())
     pins = {(canonicalize_name(name), version) for name, version in lines}
     assert {(each.name, each.version) for each in PACKAGES} <= pins, REMEDY
+
+
+def test_the_hosts_python_is_the_newest_that_the_locked_uv_knows() -> None:
+    assert read_own_lock().pythons == tuple(resolve_pythons()), REMEDY
+    assert (ROOT / ".python-version").read_text().strip() == PYTHON
 
 
 def test_the_lock_has_each_requirement() -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 RELEASES: Final = "/opt/flightmode"
-"""Holds one virtual environment for each release."""
+"""Holds one virtual environment for each release, with that release's own Python in `python/`."""
 CURRENT: Final = f"{RELEASES}/current"
 """A link to the release that is started next."""
 CURRENT_PACKAGE = f"{CURRENT}/lib/python3*/site-packages/flightmode"

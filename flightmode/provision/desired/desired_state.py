@@ -263,7 +263,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     if kernel:
         files.append(_build_sysctl_file(kernel))
     ports = [me.etcd_client_port, me.etcd_peer_port, me.api_port, me.heartbeat_port]
-    packages = ["etcd-server", "nftables", "python3", "python3-venv"]
+    packages = ["etcd-server", "nftables", "python3", "ca-certificates"]
     masked = ["etcd.service", "postgresql.service"] if database else ["etcd.service"]
     directories = _node_directories(user, units)
     if database:
@@ -368,7 +368,7 @@ def _build_app_host(config: Config, name: str, bundle: HostBundle) -> DesiredHos
         name,
         config.provision.apps[name].host,
         HostRole.APP,
-        ("python3", "python3-venv"),
+        ("python3", "ca-certificates"),
         (),
         directories,
         tuple(files),

@@ -1,4 +1,4 @@
-"""Keeps compiled binaries and downloaded wheels in the user's cache directory.
+"""Keeps compiled binaries and downloads in the user's cache directory.
 
 The next run compiles nothing, and a lost host can be replaced while no package index answers.
 """

@@ -6,23 +6,31 @@ and after a power loss a file may exist without its content.  Two operators may 
 
 import shlex
 
-from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write, render_flush
+from flightmode.model.hosts.durable_shell import (
+    render_durable_move,
+    render_durable_write,
+    render_flush,
+    render_flush_directories,
+)
 from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, RELEASES
 from flightmode.program_files import render_program
 from flightmode.provision.facts.host_facts import COMPLETE
+from flightmode.provision.release.interpreter import ARCHIVE
+from flightmode.provision.release.package_lock import PYTHON
 
 _HELD = 75
 LOCK = "/run/flightmode-release.lock"
 _WAIT_S = 600
 COMES_WITHIN_S = 3600
-"""The time limit for the upload: 45 MB, to several hosts at once over one slow line.  Without it, a
+"""The time limit for the upload: 80 MB, to several hosts at once over one slow line.  Without it, a
 lost connection could go unnoticed for hours."""
 
 
 def unpack_command(release: str) -> str:
-    """Return a shell command that installs a tar of wheels, and makes the release the current one.
+    """Return a shell command that installs a tar of a Python and wheels, and makes the release the current one.
 
-    It needs no package index, and ignores the host's pip settings, which could offer other wheels.
+    The Python lies in the release's directory, so it is complete, kept and removed with the release.
+    The command needs no package index, and ignores the host's pip settings, which could offer other wheels.
     A release whose compiled parts do not all run never becomes current.
     The previous release stays.  Older ones are removed, unless something still runs from them, as a
     fence may for years.  A complete release is not installed again.  A damaged current one is
@@ -52,6 +60,9 @@ def _render_unpack_script(release: str) -> str:
         release=release,
         current=CURRENT,
         again=AGAIN,
+        interpreter=ARCHIVE,
+        python=PYTHON,
+        flush_removed_mark=render_flush_directories('"$1"'),
         flush_home=render_flush('"$home"'),
         mark_as_complete=render_durable_write(":", f'"$home"/{COMPLETE}'),
         flush_command_link=render_flush("/usr/local/bin"),

@@ -1,7 +1,12 @@
-## Installs the wheels in the directory $0 as the current release, and removes unused releases.
+## Installs the Python and the wheels in the directory $0 as the current release, and removes unused releases.
 set -e
+umask 022
 whole() {
     [ -e "$1/@complete@" ] && "$1/bin/python3" -I -c "import flightmode" 2>/dev/null
+}
+remove() {
+    [ ! -e "$1/@complete@" ] || { rm "$1/@complete@" && @flush_removed_mark@; }
+    rm -rf "$1"
 }
 home=@releases@/@release@
 now=$(readlink @current@ || true)
@@ -10,8 +15,14 @@ if [ "$now" = "$home" ] || [ "$now" = "$home@again@" ]; then
     [ "$now" != "$home" ] || home="$home@again@"
 fi
 if ! whole "$home"; then
-    rm -rf "$home"
-    python3 -m venv "$home"
+    remove "$home"
+    mkdir "$home"
+    tar -xzf "$0/@interpreter@" -C "$home" --no-same-owner --no-same-permissions \
+        --exclude=python/include --exclude=python/share
+    ## The services can't write bytecode here, and a process that compiles its imports keeps that memory.
+    "$home/python/bin/python3" -I -m compileall -q -x '/(site-packages|test|idlelib|tkinter|turtledemo)/' \
+        "$home/python/lib/python@python@" >&2
+    "$home/python/bin/python3" -I -m venv "$home"
     PIP_CONFIG_FILE=/dev/null "$home/bin/pip" install --isolated --quiet --no-index \
         --no-cache-dir --disable-pip-version-check --pre --find-links "$0" flightmode
     "$home/bin/python3" -I -c "import flightmode._native"
@@ -27,7 +38,8 @@ ln -sfn "$home" @releases@/.next
 @make_next_current@
 used=$(cat /proc/[0-9]*/cmdline /proc/[0-9]*/maps 2>/dev/null | tr '\0' '\n' |
     grep -aoE '@releases@/[^/ ]+' | sort -u)
-for each in @releases@/*; do
-    [ -L "$each" ] || [ "$each" = "$home" ] || [ "$each" = "$now" ] ||
-        [ ! -e "$each/bin/python3" ] || echo "$used" | grep -qxF "$each" || rm -rf "$each" || :
+for other in @releases@/*; do
+    [ -d "$other/bin" ] || [ -d "$other/python" ] || continue
+    [ -L "$other" ] || [ "$other" = "$home" ] || [ "$other" = "$now" ] ||
+        echo "$used" | grep -qxF "$other" || remove "$other" || :
 done

@@ -1,4 +1,4 @@
-"""Reads lock.toml: the version and the hashes of each Python package that hosts get."""
+"""Reads lock.toml: the version and the hashes of the Python and of each Python package that hosts get."""
 
 import tomllib
 from collections.abc import Mapping
@@ -40,9 +40,22 @@ class LockedPackage:
 
 
 @dataclass(frozen=True, slots=True)
+class LockedPython:
+    """The archive of `PYTHON` for one processor."""
+
+    machine: str
+    """As `uname -m` prints it."""
+    version: str
+    path: str
+    """What follows a mirror's address in its URL."""
+    sha256: str
+
+
+@dataclass(frozen=True, slots=True)
 class PackageLock:
     """The content of lock.toml."""
 
+    pythons: tuple[LockedPython, ...]
     dependencies: tuple[LockedPackage, ...]
     """What Flightmode itself needs."""
     tools: tuple[LockedPackage, ...]
@@ -61,7 +74,8 @@ def parse_lock(text: str) -> PackageLock:
         name: tuple(LockedPackage(**each) for each in packages)
         for name, packages in tables.get("installers", {}).items()
     }
-    return PackageLock(dependencies, tools, installers)
+    pythons = tuple(LockedPython(**fields) for fields in tables.get("pythons", ()))
+    return PackageLock(pythons, dependencies, tools, installers)
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Packs the Flightmode that runs here, and its dependencies, as wheels for a kind of host.
+"""Packs the Flightmode that runs here, its dependencies and its Python, for a kind of host.
 
 Hosts install them without a package index.  Flightmode's own wheel is always packed here, from the
 installed package and from binaries that fit the host.  So no host gets a wheel without them.
@@ -6,6 +6,7 @@ installed package and from binaries that fit the host.  So no host gets a wheel 
 
 import os
 import threading
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import distribution
 from itertools import product
@@ -19,6 +20,7 @@ from flightmode.provision.release import cache
 from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries, HostPlatform, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
 from flightmode.provision.release.download_dependency_wheels import download_wheels, list_lock_mismatches
+from flightmode.provision.release.interpreter import ARCHIVE, Interpreter, choose_interpreters, fetch_interpreter
 from flightmode.provision.release.package_lock import LOCK, parse_lock
 from flightmode.provision.release.read_installed_source import (
     Files,
@@ -43,6 +45,8 @@ class FlightmodeRelease:
     """Version and content: two releases of one name are the same."""
     source: ReleaseSource = field(default_factory=lambda: ReleaseSource("", {}, {}), repr=False)
     profile: str = "release"
+    interpreters: Mapping[str, Interpreter] = field(default_factory=dict, repr=False)
+    """By processor."""
     _binaries: list[tuple[HostRole, Binaries]] = field(default_factory=list, repr=False)
     """Each with the role of the machine that compiled it."""
     _packed: dict[tuple[HostPlatform, Binaries], bytes] = field(default_factory=dict, repr=False)
@@ -73,7 +77,7 @@ class FlightmodeRelease:
         cache.store_archive(self._cache_key(compiler, kind.version, kind.machine), binaries.to_tar())
 
     def dependencies_for(self, kind: HostPlatform) -> Files:
-        """Return the locked wheels of the dependencies, from the cache or the index.
+        """Return the Python and the locked wheels of the dependencies.  It downloads what the cache lacks.
 
         Raises StepFailed, WheelRefused.
         """
@@ -84,10 +88,10 @@ class FlightmodeRelease:
         if list_lock_mismatches(packages, wheels):
             wheels = download_wheels(packages, kind)
             cache.store_archive(name, tar(wheels))
-        return wheels
+        return {**wheels, ARCHIVE: fetch_interpreter(self.interpreters, kind.machine)}
 
     def archive_for(self, kind: HostPlatform, role: HostRole) -> bytes:
-        """Return a tar archive of all wheels for such a host.  Raises StepFailed."""
+        """Return a tar archive of the Python and all wheels for such a host.  Raises StepFailed."""
         with self._lock:
             binaries = self.binaries_for(kind, role)
             if binaries is None:
@@ -133,8 +137,10 @@ def release_from_source(source: ReleaseSource) -> FlightmodeRelease:
     profile = chosen_profile()
     content = {**source.package, **source.about}
     content["binaries"] = binaries[0].to_tar() if binaries else profile.encode()
+    interpreters = choose_interpreters(parse_lock(source.package[f"flightmode/{LOCK}"].decode()).pythons)
+    content |= {f"python for {machine}": python.sha256.encode() for machine, python in interpreters.items()}
     own = [(OPERATOR, each) for each in binaries]
-    return FlightmodeRelease(f"{source.version}-{hash_files(content)}", source, profile, own)
+    return FlightmodeRelease(f"{source.version}-{hash_files(content)}", source, profile, interpreters, own)
 
 
 def _read_prebuilt_binaries(wheel: Path, source: ReleaseSource) -> Binaries:

@@ -53,7 +53,7 @@ def test_a_bare_database_host_gets_everything_and_debian_s_services_never_start(
     masked = told.index("mask etcd.service postgresql.service")
     aside = told.index("skip Debian's default cluster")
     installed = told.index(
-        "install etcd-server nftables python3 python3-venv postgresql-15 logrotate systemd-timesyncd"
+        "install etcd-server nftables python3 ca-certificates postgresql-15 logrotate systemd-timesyncd"
     )
     assert masked < installed
     assert aside < installed

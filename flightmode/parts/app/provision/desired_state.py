@@ -40,7 +40,7 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
     return replace(
         host,
         # `flightmode run` needs D-Bus, which a minimal image lacks.
-        packages=tuple(dict.fromkeys((*host.packages, "dbus", *config.app.packages))),
+        packages=tuple(dict.fromkeys((*host.packages, "dbus", "python3-venv", *config.app.packages))),
         directories={
             **host.directories,
             **dict.fromkeys((app_paths.DIRECTORY, app_paths.ROOT, app_paths.RELEASES), ROOT_OWNED),

@@ -1,5 +1,6 @@
 """Small stand-ins for binaries, wheels and an installed Flightmode."""
 
+import hashlib
 import zipfile
 from pathlib import Path
 
@@ -30,6 +31,15 @@ def source(code: str = "", rust: str = "", compiled: Binaries | None = None, loc
     package["flightmode/version.txt"] = f"{number}\n"
     about = {"METADATA": f"Metadata-Version: 2.1\nName: flightmode\nVersion: {number}\n".encode()}
     return ReleaseSource(number, {name: text.encode() for name, text in package.items()}, about, compiled)
+
+
+def list_python(directory: Path, machine: str, patch: int = 0) -> dict[str, object]:
+    """Write a stand-in for an archive of Python, and return its entry for a list in uv's format."""
+    archive = directory / f"{machine}-{patch}"
+    archive.write_text(archive.name)
+    build = {"name": "cpython", "os": "linux", "libc": "gnu", "arch": {"family": machine}}
+    download = {"url": archive.as_uri(), "sha256": hashlib.sha256(archive.read_bytes()).hexdigest()}
+    return {**build, **download, "major": 3, "minor": 14, "patch": patch}
 
 
 def wheel(index: Path, file: str, *fields: str) -> None:

@@ -9,6 +9,7 @@ import pytest
 from flightmode.errors import StepFailed, WheelRefused
 from flightmode.provision.release import cache, download_dependency_wheels
 from flightmode.provision.release.binaries_and_platforms import tar
+from flightmode.provision.release.interpreter import ARCHIVE
 from flightmode.provision.release.package_lock import LockedPackage
 from flightmode.provision.release.wheels import FlightmodeRelease, release_from_source
 from requirements.write_lock import render_package
@@ -45,8 +46,8 @@ def test_each_host_gets_the_locked_version_for_its_own_platform(index: Path) -> 
     old = replace(publish(index, PURE), marker='platform_machine == "aarch64"')
     release = lock_release(publish(index, for_arm, for_trixie), old)
     wheel(index, "fast-2-py3-none-any")
-    assert release.dependencies_for(ARM).keys() == {f"{for_arm}.whl", f"{PURE}.whl"}
-    assert release.dependencies_for(TRIXIE).keys() == {f"{for_trixie}.whl"}
+    assert release.dependencies_for(ARM).keys() == {ARCHIVE, f"{for_arm}.whl", f"{PURE}.whl"}
+    assert release.dependencies_for(TRIXIE).keys() == {ARCHIVE, f"{for_trixie}.whl"}
     with pytest.raises(StepFailed, match=r"could not download .* for Debian 12 on x86_64"):
         release.dependencies_for(INTEL)
 
@@ -74,9 +75,9 @@ def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
     with pytest.raises(WheelRefused, match=name):
         release.dependencies_for(INTEL)
     for _ in range(2):
-        assert release.dependencies_for(INTEL) == {name: right}
+        assert release.dependencies_for(INTEL)[name] == right
     assert len(downloads) == 1
-    (entry,) = cache.cache_dir().iterdir()
+    (entry,) = cache.cache_dir().glob("locked-*")
     cache.store_archive(entry.stem, tar({name: b"changed"}))
-    assert release.dependencies_for(INTEL) == {name: right}
+    assert release.dependencies_for(INTEL)[name] == right
     assert lock_release().name != release.name

@@ -12,18 +12,22 @@ import pytest
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
+from flightmode.provision.release.binaries_and_platforms import tar
 from flightmode.provision.release.install import LOCK, unpack_command
+from flightmode.provision.release.interpreter import ARCHIVE
 from tests.unit.provision.plan_setup import RELEASE, want
 from tests.wait import WAIT_S
 
 pytestmark = pytest.mark.slow
 
 PYTHON = """#!/bin/sh
-# As /usr/bin/python3 it makes an environment, and inside of one it imports what is there.
-if [ "$1 $2" = "-m venv" ]; then
-    mkdir -p "$3/bin"
-    cp "$0" "$3/bin/python3"
-    cp "$HERE/pip" "$3/bin/pip"
+# It compiles its library and makes an environment, and inside of one it imports what is there.
+if [ "$3" = compileall ]; then
+    [ "$LACKS" != bytecode ]
+elif [ "$3" = venv ]; then
+    mkdir -p "$4/bin"
+    ln -s "$0" "$4/bin/python3"
+    cp "$HERE/pip" "$4/bin/pip"
 else
     # Without -I it would also import what is where it is called.
     [ "$1" = -I ] && [ -e "$(dirname "$0")/../flightmode" ] && [ "$3" != "import $LACKS" ]
@@ -49,7 +53,7 @@ class Host:
     def __init__(self, here: Path) -> None:
         self.cluster_dir, self.opt = here, here / "opt"
         (here / "programs").mkdir()
-        for name, text in (("programs/python3", PYTHON), ("pip", PIP), ("programs/sync", SYNC)):
+        for name, text in (("pip", PIP), ("programs/sync", SYNC)):
             (here / name).write_text(text)
             (here / name).chmod(0o755)
 
@@ -98,11 +102,11 @@ def host(tmp_path: Path) -> Host:
 def wheels() -> bytes:
     """Return an archive larger than a pipe's buffer, so the sender blocks unless it is read."""
     buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        info = tarfile.TarInfo("a.whl")
-        info.size = 1 << 20
-        archive.addfile(info, io.BytesIO(bytes(info.size)))
-    return buffer.getvalue()
+    with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
+        info = tarfile.TarInfo("python/bin/python3")
+        info.size, info.mode, info.uid = len(PYTHON), 0o777, 4321
+        archive.addfile(info, io.BytesIO(PYTHON.encode()))
+    return tar({"a.whl": bytes(1 << 20), ARCHIVE: buffer.getvalue()})
 
 
 def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> None:
@@ -114,16 +118,30 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
     before, mark, marked, command, link, renamed = (host.cluster_dir / "synced").read_text().splitlines()
     flushed = [each.partition(":")[0] for each in (mark, command, link)]
     assert flushed == [f"{host.opt}/{RELEASE}/.complete~", "/usr/local/bin", f"{host.opt}/.next"]
-    assert before == f"{host.opt}/{RELEASE}: bin flightmode "
-    assert marked == f"{host.opt}/{RELEASE}: .complete bin flightmode "
+    assert before == f"{host.opt}/{RELEASE}: bin flightmode python "
+    assert marked == f"{host.opt}/{RELEASE}: .complete bin flightmode python "
     assert renamed.endswith(f" {RELEASE} current "), renamed
 
 
-@pytest.mark.parametrize("part", ["flightmode._native", "fence", "wal"])
+@pytest.mark.parametrize("part", ["bytecode", "flightmode._native", "fence", "wal"])
 def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(host: Host, part: str) -> None:
     assert host.installs("before") == 0
     assert host.installs(LACKS=part) != 0
     assert host.current == "before"
+
+
+def test_a_release_has_its_own_python_which_only_the_installer_can_write(host: Host) -> None:
+    assert host.installs() == 0
+    python = (host.opt / "current/bin/python3").resolve()
+    assert python == host.opt / RELEASE / "python/bin/python3"
+    assert (python.stat().st_mode & 0o7777, python.stat().st_uid) == (0o755, os.getuid())
+
+
+def test_the_python_of_an_interrupted_installation_is_removed_by_the_next_release(host: Host) -> None:
+    assert host.installs("interrupted", LACKS="bytecode") != 0
+    assert (host.opt / "interrupted/python").exists()
+    assert host.installs() == 0
+    assert sorted(path.name for path in host.opt.iterdir()) == [RELEASE, "current"]
 
 
 def test_one_that_is_there_is_left_alone_by_whoever_comes_again(host: Host) -> None:
@@ -143,7 +161,7 @@ def test_one_that_was_cut_off_is_no_release_and_the_next_run_makes_it(host: Host
     assert host.looked().release == RELEASE
 
 
-@pytest.mark.parametrize("damage", [".complete", "flightmode"])
+@pytest.mark.parametrize("damage", [".complete", "flightmode", "python/bin/python3"])
 def test_a_current_one_that_is_not_whole_is_made_anew_beside_what_may_run(host: Host, damage: str) -> None:
     host.installs()
     (host.opt / RELEASE / damage).unlink()

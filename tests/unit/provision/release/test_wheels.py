@@ -46,7 +46,7 @@ def test_the_real_binaries_fit_this_processor_and_no_other() -> None:
 
 
 def own_wheel(directory: Path, archive: bytes) -> Path:
-    ((name, content),) = untar(archive).items()
+    ((name, content),) = (file for file in untar(archive).items() if file[0].endswith(".whl"))
     (directory / name).write_bytes(content)
     return directory / name
 
