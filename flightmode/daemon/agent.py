@@ -48,7 +48,6 @@ from flightmode.model.cluster.member import ClusterNode, NodeKind
 from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
-from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.port import Postgres
 from flightmode.postgres.settings import member_slot_name
@@ -265,7 +264,7 @@ def read_secrets_progress(kind: NodeKind, secrets_dir: Path) -> SecretsProgress:
     """Read what this node tells the others about its secrets.  Raises FileMissing, FileUnsafe."""
     if kind is NodeKind.WITNESS:
         return SecretsProgress()
-    return SecretsProgress(accepts_unsigned=not refuses_unsigned(secrets_dir), is_renewing=is_renewal_open(secrets_dir))
+    return SecretsProgress(is_renewing=is_renewal_open(secrets_dir))
 
 
 def _build_heartbeats(config: Config, me: ClusterNode, places: NodePaths, clock: Clock) -> NetworkHeartbeats | None:

@@ -35,7 +35,6 @@ from flightmode.postgres.system.bin_dir import expected_bin_dir, find_bin_dir
 from flightmode.postgres.system.os_user import look_up_system_user
 from flightmode.process.symlink_safe_path import GuardedPath
 from flightmode.store.etcd import EtcdStore
-from flightmode.store.short_form_readers import ShortFormReaders
 
 MakeContext = Callable[[Path], ssl.SSLContext]
 """Builds a TLS context: `pki.client_context` or `fast_client_context`."""
@@ -214,5 +213,4 @@ def open_store(config: Config, node: str, context: MakeContext = client_context)
         context(locations_of(config, node).tls_dir),
         clock=SystemClock().now_s,
         deadline_s=min(1.0, config.timing.ttl_s / 5),
-        readers=ShortFormReaders(config.cluster.name, config.nodes, SystemClock().now_s),
     )

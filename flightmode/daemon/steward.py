@@ -18,7 +18,6 @@ from flightmode.daemon.factories import build_key_reader, open_store, postgres_c
 from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.daemon.startup.json_logging import log_uncaught_error
 from flightmode.daemon.startup.tls_buffers import shrink_tls_buffers
-from flightmode.errors import StoreError
 from flightmode.hooks import load_hooks
 from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.machine.processes import TOML
@@ -32,7 +31,6 @@ from flightmode.steward.hooks import StewardHooks, StewardSetup
 from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.steward.monitors import machine_load, resource_limits
 from flightmode.steward.stop_on_major_change import read_data_major, run_until_upgraded
-from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Store
 from flightmode.store.signed_store import SignedStore
 
@@ -66,7 +64,7 @@ async def _run_until_major_upgrade(config: Config, node: str, config_path: Path)
     # The agent validates the certificate.
     etcd = open_store(config, node, fast_client_context)
     store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
-    duties = (*build_duties(config, node, store, config_path), _build_expansion_duty(etcd))
+    duties = build_duties(config, node, store, config_path)
     _log.info("steward starting", node=node, version=__version__, duties=[d.name for d in duties])
     clocks = StewardClocks(clock.now_s, clock.wall_s)
     setup, parts = _build_setup(config, node, store, config_path), load_hooks(StewardHooks, config)
@@ -97,18 +95,6 @@ def build_duties(config: Config, node: str, store: Store, config_path: Path = TO
     builders = (_build_database_duties, _build_machine_duties, *of_parts)
     others = (duty for build in builders for duty in build(setup))
     return (*build_alert_duties(config, node, store), *others, build_proof_duty(config, node, store))
-
-
-def _build_expansion_duty(etcd: EtcdStore) -> Duty:
-    """Keep the reports readable for an older release.  Its `provision` replaces all stewards before any agent."""
-
-    async def close() -> None:
-        try:
-            await etcd.records.end_short_form()
-        except StoreError as silence:
-            _log.warning("the reports stay in their short form", why=str(silence))
-
-    return Duty("expand", DutyPlacement.EVERYWHERE, 0.0, lambda _: etcd.records.expand_stored_reports(), close=close)
 
 
 def _build_setup(config: Config, node: str, store: Store, config_path: Path) -> StewardSetup:

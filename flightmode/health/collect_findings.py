@@ -62,7 +62,6 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
     server_library_checks.check_server_library,
     external_service_checks.check_services_reachable,
     secret_checks.check_proxy_user,
-    secret_checks.check_orders_signed,
     secret_checks.check_renewal_finished,
     node_checks.check_for_unknown_facts,
     CheckStage.RESERVES,

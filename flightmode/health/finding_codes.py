@@ -347,10 +347,10 @@ class ProxySharesUser(Shortfall):
 
 
 class UnsignedOrdersAccepted(Shortfall):
-    """An upgrade is not finished, so nodes still obey unsigned orders in etcd."""
+    """Nodes of an earlier release still obey unsigned orders, because their upgrade is not finished."""
 
     code = "FM638"
-    hint = "flightmode upgrade"
+    hint = "flightmode explain FM638"
 
 
 class RenewalUnfinished(Shortfall):

@@ -1,4 +1,4 @@
-"""The findings about who can read a node's secrets, or give it orders.  Pure."""
+"""The findings about who can read a node's secrets.  Pure."""
 
 from collections.abc import Iterator
 
@@ -13,23 +13,6 @@ def check_proxy_user(facts: HealthFacts) -> Iterator[Finding]:
         yield lacks.ProxySharesUser.build_finding(
             f"{shared}, give your clients that path, and run `flightmode provision`"
         )
-
-
-def check_orders_signed(facts: HealthFacts) -> Iterator[Finding]:
-    """Report nodes that obey unsigned orders, once no node runs an older release.
-
-    An older steward does not know that this finding may wait, and would alert in the middle of an
-    upgrade.  Until then, the commands add it (`operations/checks/unfinished_upgrade.py`).
-    """
-    if any(member.secrets is None for _, member in facts.reporting_nodes()):
-        return
-    if names := [each.name for each in facts.reporting_databases() if each.secrets and each.secrets.accepts_unsigned]:
-        yield build_unsigned_finding(", ".join(names))
-
-
-def build_unsigned_finding(nodes: str) -> Finding:
-    text = f"until an upgrade has run to its end, {nodes} would obey an unsigned order in etcd, also the witness's"
-    return lacks.UnsignedOrdersAccepted.build_finding(text)
 
 
 def is_renewing_secrets(facts: HealthFacts) -> bool:

@@ -8,7 +8,6 @@ The releases, oldest first: 0.1.0 (eba9a44, 67b7881a), e7cd0cbe, 0.2.0 (bbedf61a
 
 These can't be here, because a lower layer imports them:
 
-    store/short_form_readers.py                             0.2.0
     decide/only_copy.py: report_marked_data                 29227828
     model/cluster/old_sentences.py                          0.2.0, and its stored records
 

@@ -130,7 +130,7 @@ def _describe_edited_hosts(directory: Path, config: Config) -> Iterator[str]:
 def _issue_credentials(directory: Path, config: Config, toml: bytes, *, renew: bool) -> None:
     _issue_certificates(directory, config, renew=renew)
     if not renew:
-        # An older cluster gets its key from `read_or_create_order_keys`.
+        # A directory without one gets its key from `read_or_create_order_keys`.
         create_missing_secrets(directory / "secrets", (ORDER_KEY,))
     _copy_files_to_node_dirs(directory, config, toml)
 

@@ -20,7 +20,6 @@ from flightmode.operations.checks.not_green_reasons import are_customers_affecte
 from flightmode.operations.checks.outdated_processes import fetch_process_releases
 from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
-from flightmode.operations.checks.unfinished_upgrade import list_upgrade_findings
 from flightmode.operations.clients.api import ClusterClient, StatusAnswer, decode_status, fetch_statuses
 from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_unless_older
 from flightmode.operations.local.node_addresses import QuickConfig
@@ -86,7 +85,7 @@ async def fetch_process_status(
     status = best.status
     seen = await _ask_each_node(cluster, best.body, status, nodes, calls_people=cluster_dir.calls_people)
     if status.findings is not None:
-        added = list_upgrade_findings(cluster_dir.path.parent, status)
+        added: list[Finding] = []
         for part in load_table_hooks(StatusHooks, cluster_dir.tables):
             added += await part.fetch_findings(cluster, status, cluster_dir)
         seen["findings"] = [*seen["findings"], *_dump_concerns(added)]

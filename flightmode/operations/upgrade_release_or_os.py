@@ -17,7 +17,6 @@ from flightmode.operations.local.unfinished_node_replacements import require_not
 from flightmode.operations.rollout.hooks import check_restart
 from flightmode.operations.rollout.revoke_departed_apps import refuse_blank_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
-from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired.desired_state import WAL_SENDER, DesiredHost
@@ -74,7 +73,6 @@ async def upgrade_and_verify(
     replace_short_certificates(cluster_dir, report)
     steps = await rolling.update_all(primary_last=True)
     await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
-    steps += await require_signed_orders(cluster_dir, wait_s, report)
     await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)
     senders = [each for each in map(rolling.desired_host, cluster_dir.config.nodes) if WAL_SENDER in each.units]
     async with connect_to_hosts(cluster_dir, senders) as remotes:

@@ -34,7 +34,6 @@ from flightmode.provision.checks.postgres_settings_check import (
     encode_dry_run_input,
     is_db_config_changing,
 )
-from flightmode.provision.checks.prevent_unsigned_order_downgrade import keep_refusing_unsigned
 from flightmode.provision.checks.secret_cautions import list_secret_cautions
 from flightmode.provision.commands import symlink_safe_commands
 from flightmode.provision.commands.apt_install import install_command
@@ -110,7 +109,7 @@ def plan_host_steps(
     if unfit:
         return HostPlan(wanted.name, unfit, ())
     cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts, release))
-    wanted = adapt_wal_units(config, keep_refusing_unsigned(wanted, facts), facts, release)
+    wanted = adapt_wal_units(config, wanted, facts, release)
     wanted = spare_services(add_file_copies(wanted, present), facts)
     wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
     for part in parts:

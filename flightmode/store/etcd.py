@@ -20,7 +20,6 @@ proxies may read).
 import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Final
 
 from flightmode.store import etcd_messages
@@ -31,8 +30,6 @@ from flightmode.store.etcd_members import EtcdMembers
 from flightmode.store.etcd_watch import EtcdWatch
 from flightmode.store.port import Compare, Op, StoreChange, StoreSnapshot, Txn, check_txn
 from flightmode.store.relay_state_to_proxies import EtcdProxyRelay
-from flightmode.store.short_form import strip_history
-from flightmode.store.short_form_readers import ShortFormReaders
 from flightmode.store.short_form_store import ShortFormStore
 
 PROBE_S: Final = 10.0
@@ -59,7 +56,6 @@ class EtcdStore:
         clock: Callable[[], float],
         deadline_s: float = 1.0,
         silence_s: float = 3.0,
-        readers: ShortFormReaders | None = None,
     ) -> None:
         self._clock = clock
         self._silence_s = silence_s
@@ -67,7 +63,7 @@ class EtcdStore:
         self._endpoints = EtcdEndpoints(tuple(url.rstrip("/") for url in endpoints), PROBE_S)
         self._calls = EtcdCaller(self._gateway, self._endpoints, clock, deadline_s)
         self.members = EtcdMembers(self._calls, self._endpoints.urls)
-        self.records = ShortFormStore(self.read_as_stored, self._send_txn, readers)
+        self.records = ShortFormStore(self.read_as_stored, self._send_txn)
 
     async def read(self, prefix: str) -> StoreSnapshot:
         return await self.records.read(prefix)
@@ -114,12 +110,3 @@ class EtcdStore:
 
     async def close(self) -> None:
         await self._gateway.close()
-
-
-class ProxyStore(EtcdStore):
-    """A proxy's client.  It reads no history, because an older node relays short records without their lists."""
-
-    async def read(self, prefix: str) -> StoreSnapshot:
-        stored = await self.read_as_stored(prefix)
-        entries = {key: replace(each, value=strip_history(each.value)) for key, each in stored.entries.items()}
-        return StoreSnapshot(stored.revision, entries)

@@ -332,7 +332,7 @@ def drill_writers_prefix(cluster: str) -> str:
 def find_ancestors_key(key: str) -> str | None:
     """The key of the lists that this record names in its short form.  None: it has no such form.
 
-    A member's lists lie outside `members/`, where older releases expect only records.
+    A member's lists lie outside `members/`, which has only records.
     """
     if found := _MEMBER.fullmatch(key):
         return f"{found[1]}ancestors/{found[2]}"

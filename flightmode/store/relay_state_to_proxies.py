@@ -3,7 +3,7 @@
 The nodes' API serves it.  So a proxy asks a node just as it would ask etcd, and moves on to the
 next node for the same reasons.  But it can write nothing, and read no other keys.
 
-No proxy uses a member's history, so the relay leaves it out.  Thus older proxies never meet the short form.
+No proxy uses a member's history, so the relay leaves it out.
 """
 
 import json

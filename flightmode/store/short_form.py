@@ -29,25 +29,17 @@ def expand_record(record: bytes, lists: bytes) -> bytes:
     return _DIGEST.sub(lambda found: _FIELD + _index_lists(lists).get(found[1], found[1]), record)
 
 
-def is_short(record: bytes) -> bool:
-    return _DIGEST.search(record) is not None
-
-
 def add_mark(member: bytes) -> bytes:
-    """Say in a member's record that its node reads the short form.  Older releases ignore the field."""
+    """Say in a member's record that its node reads the short form.  Without it, 0.3.0 writes whole records."""
     return member[:-1] + _MARK if member.startswith(b'{"v":') and member.endswith(b"}") else member
 
 
-def has_mark(member: bytes) -> bool:
-    return member.endswith(_MARK)
-
-
 def strip_mark(member: bytes) -> bytes:
-    return member.removesuffix(_MARK) + b"}" if has_mark(member) else member
+    return member.removesuffix(_MARK) + b"}" if member.endswith(_MARK) else member
 
 
 def strip_history(member: bytes) -> bytes:
-    """Make the history unknown if it has ancestors.  Every release can read the result."""
+    """Make the history unknown if it has ancestors."""
     return _HISTORY.sub(b'"history":null', strip_mark(member))
 
 

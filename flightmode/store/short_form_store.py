@@ -5,6 +5,7 @@ again and again goes there in its short form, and its lists lie at `keys.find_an
 
 - A transaction that writes a short record also writes its lists, or compares their revision.
 - One read returns a record and its lists, so a reader needs no memory and no second call.
+- A record that is stored whole is read as it is.
 """
 
 from collections.abc import Awaitable, Callable
@@ -12,7 +13,6 @@ from dataclasses import replace
 
 from flightmode.store import keys, short_form
 from flightmode.store.port import Compare, Delete, Op, Put, StoreChange, StoreEntry, StoreSnapshot, Txn
-from flightmode.store.short_form_readers import ShortFormReaders
 
 
 class ShortFormStore:
@@ -22,17 +22,14 @@ class ShortFormStore:
         self,
         read: Callable[[str], Awaitable[StoreSnapshot]],
         commit: Callable[[tuple[Compare, ...], tuple[Op, ...]], Awaitable[Txn]],
-        readers: ShortFormReaders | None,
     ) -> None:
-        """Without `readers`, it reads both forms and writes the whole one."""
-        self._read, self._commit, self._readers = read, commit, readers
+        self._read = read
+        self._commit = commit
         self._lists: dict[str, StoreEntry] = {}
         """The lists as last read or written, by the key of their record.  They may be outdated."""
 
     async def read(self, prefix: str) -> StoreSnapshot:
         stored = await self._read(keys.widen_to_ancestors(prefix))
-        if self._readers is not None:
-            self._readers.observe_read(prefix, stored)
         self._lists = {key: each for key, each in self._lists.items() if not key.startswith(prefix)}
         entries = {key: x for key, x in stored.entries.items() if key.startswith(prefix) and not keys.is_ancestors(key)}
         for key, entry in entries.items():
@@ -78,31 +75,11 @@ class ShortFormStore:
             if not keys.is_ancestors(each.key)
         )
 
-    async def expand_stored_reports(self) -> None:
-        """Write the short reports whole again if a node may need that.  Raises StoreError.
-
-        A member's record is left to its node, because a write of it is a sign of life.
-        """
-        if self._writes_short:
-            return
-        for key in [each for each in self._lists if not keys.is_member(each)]:
-            if (entry := (await self.read(key)).entries.get(key)) is not None:
-                await self.commit((Compare(key, entry.mod_revision),), (Put(key, entry.value),))
-
-    async def end_short_form(self) -> None:
-        """Leave the reports whole, because this process may be replaced by an older release.  Raises StoreError."""
-        self._readers = None
-        await self.expand_stored_reports()
-
-    @property
-    def _writes_short(self) -> bool:
-        return self._readers is not None and self._readers.are_ready
-
     def _shorten_op(self, op: Op) -> tuple[Op, bytes]:
         """Return the operation as the store gets it, and the lists that it needs."""
-        if isinstance(op, Delete) or self._readers is None:
+        if isinstance(op, Delete):
             return op, b""
-        record, lists = short_form.shorten_record(op.value) if self._writes_short else (op.value, b"")
+        record, lists = short_form.shorten_record(op.value)
         return Put(op.key, short_form.add_mark(record) if keys.is_member(op.key) else record), lists
 
     def _expand_record(self, key: str, stored: bytes) -> bytes:

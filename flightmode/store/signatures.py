@@ -1,6 +1,6 @@
 """Signs one record of etcd, and seals the private keys in it.
 
-Both add a field to the record's JSON, which older releases ignore.
+Both add a field to the record's JSON.
 
 A signature covers the record's key, its bytes, and etcd's revision just before the write.  etcd
 itself notes the revision of each write.  So a copy that somebody writes again later is void.
@@ -69,15 +69,6 @@ def encrypt_certificate_keys(secret: str, record: bytes) -> bytes:
     private = {name: data.pop(name) for name in _PRIVATE} | {"order": data["attempts"].pop("order")}
     data["sealed"] = _build_cipher((secret,)).encrypt(json.dumps(private).encode()).decode()
     return codec.dump_data(data)
-
-
-def mark_keys_exposed(record: bytes) -> bytes | None:
-    """Void an unsigned `Certificate`'s claim that its keys are secret.  None: it is no record."""
-    try:
-        data = json.loads(record)
-        return codec.dump_data(data | {"is_sealed": False}) if "is_sealed" in data else record
-    except ValueError, TypeError, RecursionError:
-        return None
 
 
 def decrypt_certificate_keys(secrets: Sequence[str], record: bytes) -> bytes | None:

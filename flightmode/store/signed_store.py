@@ -51,7 +51,8 @@ class SignedStore:
     async def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
         """Also raises AgentUnseen if this node can't sign.  Commands then ask the next node."""
         orders = [op for op in ops if isinstance(op, Put) and self._needs_signature(op.key)]
-        if orders and (secret := self._find_signing_secret()) is not None:
+        if orders:
+            secret = self._read_signing_secret()
             revision = (await self._store.read(orders[0].key)).revision
             signed: dict[Op, Op] = {op: self._sign(secret, op, revision) for op in orders}
             ops = tuple(signed.get(op, op) for op in ops)
@@ -83,11 +84,11 @@ class SignedStore:
     def _needs_signature(self, key: str) -> bool:
         return key in self._signed or key.startswith(keys.requests_prefix(self._cluster))
 
-    def _find_signing_secret(self) -> str | None:
+    def _read_signing_secret(self) -> str:
         if self._read_keys is None:
             raise build_witness_refusal()
         try:
-            return next(iter(self._read_keys().keys), None)
+            return self._read_keys().keys[0]
         except (FileMissing, FileUnsafe) as failure:
             text = f"this node can't sign orders: {failure.message}"
             raise AgentUnavailable(text, hint=failure.hint_text) from None
@@ -115,18 +116,11 @@ class SignedStore:
         return StoreSnapshot(taken.revision, taken.entries | checked)
 
     def _verify_and_decrypt(self, known: OrderKeys, entry: StoreEntry) -> bytes:
-        record: bytes | None = None
-        is_authentic = signatures.is_authentic(known.keys, entry)
-        # No older release writes the records of the releases, and an order in them runs code.
-        is_always_signed = entry.key.startswith(self._releases) and bool(known.keys)
-        if is_authentic or (known.accepts_unsigned and not is_always_signed):
-            record = signatures.strip_signature(entry.value)
-        if record is not None and is_always_signed:
+        record = signatures.strip_signature(entry.value) if signatures.is_authentic(known.keys, entry) else None
+        if record is not None and entry.key.startswith(self._releases):
             record = signatures.decrypt_private_field(known.keys, record)
         if record is not None and entry.key == self._certificate:
             record = signatures.decrypt_certificate_keys(known.keys, record)
-            if record is not None and not is_authentic:
-                record = signatures.mark_keys_exposed(record)
         if record is None and self._logged.get(entry.key) != entry.mod_revision:
             self._logged[entry.key] = entry.mod_revision
             _log.warning("no database node has signed a record", code="FM628", key=entry.key)

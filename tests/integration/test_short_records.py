@@ -2,14 +2,11 @@
 
 import json
 import time
-from collections.abc import AsyncIterator, Callable
-from dataclasses import replace
-from unittest.mock import Mock
+from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
 
-from flightmode.daemon.proxy_process import proxy_takeover
 from flightmode.model.backups.backup_archive import Lineage, LineageBranch, WalReport
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.wal.longest_history import Copy
@@ -19,8 +16,6 @@ from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store import codec, etcd_messages, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Compare, Delete, Op, Put, Txn
-from flightmode.store.short_form import is_short
-from flightmode.store.short_form_readers import SETTLE_S, ShortFormReaders
 from flightmode.store.short_form_store import ShortFormStore
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.unit.decide import views
@@ -49,27 +44,16 @@ def build_puts(timeline: int) -> tuple[Put, Put, Put]:
 
 
 class Bed:
-    """`node` is a node's process.  `other` has a laptop's client, whose records look like an older release's."""
+    """Two processes, `node` and `other`, with one etcd."""
 
     def __init__(self, etcd: EtcdCluster) -> None:
-        self.etcd, self.now_s = etcd, 0.0
         self.other = EtcdStore(etcd.endpoints(), etcd.client_tls(), clock=time.monotonic, deadline_s=WAIT_S)
         self.sent_bytes: list[int] = []
-        self.restart()
-
-    def restart(self) -> None:
-        readers = ShortFormReaders("main", ("fra", "wit"), lambda: self.now_s)
-        self.node = ShortFormStore(self.other.read_as_stored, self.send, readers)
+        self.node = ShortFormStore(self.other.read_as_stored, self.send)
 
     async def send(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
         self.sent_bytes.append(sum(len(op.value) for op in ops if isinstance(op, Put)))
         return await self.other._send_txn(compares, ops)
-
-    async def writes_short(self, after_s: float = 0.0) -> bool:
-        self.now_s += after_s
-        await self.node.read(PREFIX)
-        await self.node.commit((), build_puts(2000)[:1])
-        return is_short(await self.read_stored(FRA))
 
     async def read_stored(self, key: str) -> bytes:
         return (await self.other.read_as_stored(key)).entries[key].value
@@ -85,8 +69,6 @@ async def bed() -> AsyncIterator[Bed]:
         await etcd.start()
         made = Bed(etcd)
         await made.node.commit((), (WITNESS,))
-        await made.writes_short()
-        await made.writes_short(SETTLE_S)
         await made.node.commit((), build_puts(2000))
         yield made
         await made.other.close()
@@ -128,69 +110,20 @@ async def test_a_lost_comparison_writes_nothing_and_a_deletion_leaves_nothing(be
     assert not (await bed.other.read_as_stored(REPORT)).entries
 
 
-async def test_records_are_whole_while_a_node_runs_an_older_release(bed: Bed) -> None:
-    await bed.node.expand_stored_reports()
-    assert is_short(await bed.read_stored(REPORT))
-    await bed.other.commit((), (WITNESS,))
-    await bed.node.read(PREFIX)
-    await bed.node.expand_stored_reports()
-    assert is_short(await bed.read_stored(FRA)), "only its own node may give a sign of life"
-    assert not await bed.writes_short(10 * SETTLE_S)
-    for put in build_puts(2000)[1:]:
-        assert await bed.read_stored(put.key) == put.value
-    assert not any(map(keys.is_ancestors, (await bed.other.read_as_stored("")).entries))
-    await bed.node.commit((), (WITNESS,))
-    assert not await bed.writes_short()
-    assert await bed.writes_short(SETTLE_S)
+async def test_a_record_that_is_stored_whole_is_read_and_its_next_write_is_short(bed: Bed) -> None:
+    for put in build_puts(2000):
+        lists_key = keys.find_ancestors_key(put.key)
+        assert lists_key is not None
+        await bed.send((), (put, Delete(lists_key)))
+        assert await bed.read_whole(put.key) == {put.key: put.value}
+        assert (await bed.node.commit((), (put,))).succeeded
+        assert len(await bed.read_stored(put.key)) < 1000
+        assert await bed.read_whole(put.key) == {put.key: put.value}
 
 
-async def test_a_steward_that_ends_leaves_whole_reports(bed: Bed) -> None:
-    await bed.node.end_short_form()
-    for put in build_puts(2000)[1:]:
-        assert await bed.read_stored(put.key) == put.value
-
-
-async def test_a_new_process_waits_unless_all_nodes_are_marked_and_one_writes_short(bed: Bed) -> None:
-    await bed.other.commit((), (WITNESS,))
-    bed.restart()
-    assert not await bed.writes_short()
-    await bed.node.commit((), (WITNESS,))
-    bed.restart()
-    assert not await bed.writes_short()
-
-
-async def test_an_expansion_never_overwrites_a_newer_report(bed: Bed) -> None:
-    async def send_late(compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
-        await bed.node.commit((), (newer,))
-        return await bed.send(compares, ops)
-
-    newer, late = build_puts(2001)[1], ShortFormStore(bed.other.read_as_stored, send_late, None)
-    await late.read(REPORT)
-    await late.expand_stored_reports()
-    assert await bed.read_whole(REPORT) == {REPORT: newer.value}
-
-
-async def test_a_proxy_reads_a_record_that_an_older_node_relays_without_its_lists(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await bed.send((), (Delete(LISTS),))
-    monkeypatch.setattr(proxy_takeover, "client_context", lambda *_: bed.etcd.client_tls())
-    monkeypatch.setattr(proxy_takeover, "primary_lookup_urls", lambda _: bed.etcd.endpoints())
-    connect: Callable[..., EtcdStore] = proxy_takeover.build_store_factory(Mock(), Mock(), time.monotonic)
-    store = connect(deadline_s=WAIT_S)
-    taken = await store.read(PREFIX)
-    await store.close()
-    assert codec.load_from_snapshot(MemberRecord, taken, FRA) == views.member(views.FRA, views.STOPPED, history=None)
-
-
-async def test_a_removed_node_counts_only_while_it_writes_and_a_missing_one_always(bed: Bed) -> None:
-    await bed.other.commit((), (replace(WITNESS, key=keys.member("main", "gone")),))
-    assert not await bed.writes_short()
-    assert await bed.writes_short(SETTLE_S)
-    bed.restart()
-    assert await bed.writes_short()
-    await bed.other.commit((), (Delete(WIT),))
-    assert not await bed.writes_short(SETTLE_S)
+async def test_each_member_has_the_mark_that_0_3_0_looks_for(bed: Bed) -> None:
+    for key in (FRA, WIT):
+        assert (await bed.read_stored(key)).endswith(b',"reads_short":true}')
 
 
 async def test_a_watch_shows_the_right_history_or_an_unreadable_record(bed: Bed) -> None:

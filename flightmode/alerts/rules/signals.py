@@ -103,7 +103,6 @@ _DELIBERATE: Final = _CHOSEN | {
     finding_codes.Paused.code,
     finding_codes.RestartPending.code,
     finding_codes.ProxySharesUser.code,
-    finding_codes.UnsignedOrdersAccepted.code,
     finding_codes.RenewalUnfinished.code,
 }
 """A person has chosen these states, is working on them, or has left them for later."""

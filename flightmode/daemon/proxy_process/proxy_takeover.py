@@ -29,7 +29,7 @@ from flightmode.proxy.process_takeover_protocol import (
 )
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.proxy.topology import TopologyUpdate
-from flightmode.store.etcd import EtcdStore, ProxyStore
+from flightmode.store.etcd import EtcdStore
 
 _log = structlog.get_logger("daemon.proxy_takeover")
 
@@ -43,7 +43,7 @@ def build_store_factory(config: Config, places: ProxyPaths, clock: Callable[[], 
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
     tls = client_context(places.tls_dir, places.tls_stem)
-    return partial(ProxyStore, primary_lookup_urls(config), tls, clock=clock)
+    return partial(EtcdStore, primary_lookup_urls(config), tls, clock=clock)
 
 
 async def wait_for_topology(config: Config, places: ProxyPaths, clock: Callable[[], float]) -> TopologyUpdate:

@@ -72,8 +72,6 @@ class NodeReadiness:
 class SecretsProgress:
     """Which changes of a node's secrets are not finished.  A witness knows of none."""
 
-    accepts_unsigned: bool = False
-    """The node obeys orders without a signature."""
     is_renewing: bool = False
     """`secrets renew` has begun, and not yet given every process the new heartbeat key."""
 

@@ -5,7 +5,8 @@ from typing import Final
 
 ORDER_KEY: Final = "order-key"
 """The file in secrets/.  It has one word a line."""
-_UNSIGNED: Final = "accept-unsigned"
+ACCEPT_UNSIGNED: Final = "accept-unsigned"
+"""A word that is no key.  A directory that was saved during an upgrade to 0.3.0 or earlier may have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,16 +15,12 @@ class OrderKeys:
 
     keys: tuple[str, ...] = field(default=(), repr=False)
     """The first one signs.  All are accepted, so that a renewal can go from node to node."""
-    accepts_unsigned: bool = False
-    """True until every node runs a release that signs.  Only the file says so, never etcd."""
 
     def render_file(self) -> str:
         """Return the text of the file."""
-        words = (*self.keys, _UNSIGNED) if self.accepts_unsigned else self.keys
-        return "".join(f"{each}\n" for each in words)
+        return "".join(f"{key}\n" for key in self.keys)
 
 
 def parse_order_keys(text: str) -> OrderKeys:
     """The opposite of `OrderKeys.render_file`."""
-    words = text.split()
-    return OrderKeys(tuple(each for each in words if each != _UNSIGNED), _UNSIGNED in words)
+    return OrderKeys(tuple(word for word in text.split() if word != ACCEPT_UNSIGNED))

@@ -72,9 +72,9 @@ groups:
           summary: "{{ $labels.instance }} needs a person: {{ $labels.code }}."
           command: "flightmode explain {{ $labels.code }}"
       - alert: FlightmodeNotGreen
-        # An upgrade (FM638) and a renewal of the secrets (FM639) may take hours.
+        # A renewal of the secrets (FM639) may take hours.
         expr: >-
-          max by (cluster, code, node) (flightmode_lacking{code!~"FM63[89]"}
+          max by (cluster, code, node) (flightmode_lacking{code!="FM639"}
           or (flightmode_lacking and flightmode_lacking offset 4h)) == 1
         for: 15m
         labels: {severity: warning}

@@ -52,7 +52,6 @@ from flightmode.operations.rollout.initial_os_updates import Agrees, update_fres
 from flightmode.operations.rollout.revoke_departed_apps import revoke_departed_apps
 from flightmode.operations.rollout.revoke_lost_nodes import revoke_lost_nodes, spare_running_cluster
 from flightmode.operations.rollout.rolling_restarts import install_on_standbys_first, restart_hosts_in_turn
-from flightmode.operations.rollout.signing_key_rotation import require_signed_orders
 from flightmode.operations.rollout.take_over_old_witness import (
     preview_witness_takeover,
     remove_carried_wal,
@@ -159,7 +158,7 @@ async def provision(
     done = list(zip(planned.hosts, plans, strict=True))
     rollout = Rollout(cluster_dir, done, wait_s, report, lost, replaces_node=joins, despite_findings=despite_findings)
     parts_steps = await finish_rollout(rollout)
-    steps += await _finish_release(cluster_dir, planned, wait_s, report)
+    await verify_release(cluster_dir, planned.hosts, planned.release.name, report, spared=[FENCE])
     await wait_for_proxies(cluster_dir, names, wait_s, report)
     status = await _wait_for_healthy_status(rollout, shown_s, has_changed=joins or steps > quiet_steps)
     ended_s = time.monotonic()
@@ -168,14 +167,6 @@ async def provision(
     warn_of_missing_backups(cluster_dir.config.backup, report)
     _report_what_is_left(rollout, heard)
     return cluster_dir.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
-
-
-async def _finish_release(cluster_dir: ClusterDir, planned: _PlannedRun, wait_s: float, report: Report) -> int:
-    """Verify the release.  Once all machines have it, orders need a signature.  Counts steps."""
-    await verify_release(cluster_dir, planned.hosts, planned.release.name, report, spared=[FENCE])
-    if not {*cluster_dir.machines} <= {each.name for each in planned.hosts}:
-        return 0
-    return await require_signed_orders(cluster_dir, wait_s, report)
 
 
 async def _generate_restored_locales(

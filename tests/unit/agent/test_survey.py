@@ -121,7 +121,7 @@ async def test_a_node_publishes_a_change_of_its_secrets_without_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failover_readiness_survey, "_SECRETS_EVERY_S", 0.0)
-    changed = SecretsProgress(accepts_unsigned=True)
+    changed = SecretsProgress(is_renewing=True)
     looks = iter((SecretsProgress(), None))
 
     def read_secrets() -> SecretsProgress:

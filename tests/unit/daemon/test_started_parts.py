@@ -38,7 +38,6 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
 
     happened: list[str] = []
     store = Mock(close=AsyncMock(side_effect=lambda: happened.append("store closed")))
-    store.records.end_short_form = AsyncMock(side_effect=lambda: happened.append("reports whole"))
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", Mock())
     duty = Mock(close=AsyncMock(side_effect=lambda: happened.append("duty closed")))
     monkeypatch.setattr(steward, "open_store", lambda *_: store)
@@ -47,7 +46,7 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
     monkeypatch.setattr(history, "_build_and_run_recorder", recorder := Mock(side_effect=record))
     config = parse_config(TOML + PLACES, base=tmp_path)
     await steward._run_until_major_upgrade(config, "wit", tmp_path / "flightmode.toml")
-    assert happened == ["records", "duties end", "has stopped", "duty closed", "reports whole", "store closed"]
+    assert happened == ["records", "duties end", "has stopped", "duty closed", "store closed"]
     setup = recorder.call_args.args[0]
     assert (setup.config, setup.node) == (config, "wit")
     assert setup.store._store is store

@@ -1,4 +1,4 @@
-"""A shared user, unsigned orders and an open renewal show in `status`, `preflight` and the alerts."""
+"""A shared user and an open renewal show in `status`, `preflight` and the alerts."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -12,12 +12,10 @@ from flightmode.daemon.api import expected_reporters
 from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import run_flight_checks
 from flightmode.health.preflight_facts import FlightApiAnswers, FlightExpectations, build_flight_facts
-from flightmode.model.cluster.failover_readiness_results import SecretsProgress
 from flightmode.model.cluster.member import MemberRecord
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.pki import write_private
 from flightmode.pki.password_change_log import RENEWAL_BEGINS, record_password_change
 from tests.unit.provision.node_users_setup import edit_proxy, toml
 from tests.unit.views import NOW_S, WALL_S, member, seen, store, view
@@ -57,21 +55,6 @@ def publish_secrets(directory: Path) -> list[MemberRecord]:
     return [member(each.name, secrets=read_secrets_progress(each.kind, directory)) for each in records]
 
 
-def test_unsigned_orders_are_a_no_go_and_alert_only_long_after_an_upgrade_would_have_ended(tmp_path: Path) -> None:
-    write_private(tmp_path / "order-key", "key\naccept-unsigned\n")
-    status = ask_witness(*publish_secrets(tmp_path))
-    assert list_no_go_remedies(status) == ["flightmode upgrade"]
-    (signal,) = signals_from_status(status)
-    assert (signal.code, signal.after_s, "ams, fra would obey" in signal.cause) == ("FM638", 4 * HOUR_S, True)
-    write_private(tmp_path / "order-key", "key\n")
-    assert ask_witness(*publish_secrets(tmp_path)).findings == ()
-
-
-def test_an_older_steward_gets_no_finding_that_it_would_alert_at_once() -> None:
-    upgraded = (member(name, secrets=SecretsProgress(accepts_unsigned=True)) for name in ("ams", "fra"))
-    assert ask_witness(*upgraded, member("wit")).findings == ()
-
-
 @pytest.mark.parametrize(
     ("changes", "remedy", "after_s"),
     [
@@ -85,7 +68,6 @@ def test_an_older_steward_gets_no_finding_that_it_would_alert_at_once() -> None:
 def test_missed_heartbeats_are_put_down_to_an_open_renewal(
     tmp_path: Path, changes: tuple[str, ...], remedy: str, after_s: float
 ) -> None:
-    write_private(tmp_path / "order-key", "key\n")
     for name in changes:
         record_password_change(tmp_path, name)
     ams, fra, wit = publish_secrets(tmp_path)

@@ -14,7 +14,6 @@ from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
-from flightmode.pki import write_private
 from tests.unit.operations.status_setup import GREEN, RECORDED, Body, Nodes
 from tests.unit.statuses import status_of
 
@@ -100,15 +99,6 @@ async def test_a_failed_refresh_of_apt_is_shown() -> None:
     nodes = [{"node": "ams", "reboot": "", "updates": 0, "unseen": "apt has failed"}]
     _, shown = await seen_on(Nodes([BACKUPS], readings={"nodes": [MACHINE | each for each in nodes]}))
     assert "updates: it is unknown which updates ams needs: apt has failed" in shown
-
-
-@pytest.mark.parametrize(("keys", "is_open"), [("key\naccept-unsigned\n", True), ("key\n", False)])
-async def test_an_upgrade_that_has_stopped_among_older_nodes_is_shown(tmp_path: Path, keys: str, is_open: bool) -> None:
-    (tmp_path / "secrets").mkdir()
-    write_private(tmp_path / "secrets" / "order-key", keys)
-    seen, _ = await seen_on(Nodes([BACKUPS]), tmp_path)
-    assert [(each["code"], each["remedy"]) for each in seen["findings"]] == [("FM638", "flightmode upgrade")] * is_open
-    assert seen["green"] is not is_open
 
 
 @pytest.mark.parametrize("answers", [True, False])

@@ -24,7 +24,7 @@ AGREED = {
         "None": "altered has_room_for_copy has_server_library inaccessible_files unreached_by",
     },
     "ReplacedDir": {"None": "expires_wall_s size_bytes"},
-    "SecretsProgress": {"False": "accepts_unsigned is_renewing"},
+    "SecretsProgress": {"False": "is_renewing"},
     "TimelineHistory": {"()": "ancestors"},
     "UpgradeReport": {"None": "error"},
     "WalSendReport": {"0": "older_logs", "None": "begin problem"},

@@ -75,7 +75,7 @@ async def list_obeyed(agent: RequestGuard) -> tuple[ClusterRequest, ...]:
     return (await StoreViewTracker(agent, "main", lambda: 0.0).read()).requests
 
 
-async def test_a_signed_order_is_obeyed_however_long_it_stays_and_older_releases_read_it() -> None:
+async def test_a_signed_order_is_obeyed_however_long_it_stays() -> None:
     etcd = Etcd()
     await store_request(etcd.connect(), "main", FAILOVER, 0.0)
     etcd.wait()
@@ -83,11 +83,12 @@ async def test_a_signed_order_is_obeyed_however_long_it_stays_and_older_releases
     assert codec.load(ClusterRequest, etcd.get(AT)) == FAILOVER
 
 
-@pytest.mark.parametrize("known", [OrderKeys(accepts_unsigned=True), OrderKeys(("other",))])
-async def test_its_node_refuses_any_other_order_and_says_so(known: OrderKeys) -> None:
+@pytest.mark.parametrize("known", [None, OrderKeys(("other",))])
+async def test_its_node_refuses_any_other_order_and_says_so(known: OrderKeys | None) -> None:
     etcd = Etcd()
     etcd.put(keys.state("main"), codec.dump(SYNC))
-    await store_request(etcd.connect(known), "main", FAILOVER, 0.0)
+    writer = MemoryStore(etcd.cluster) if known is None else etcd.connect(known)
+    await store_request(writer, "main", FAILOVER, 0.0)
     for name, is_open in ((SYNC.leader, True), ("fra", False)):
         agent = etcd.start_agent(name)
         assert await list_obeyed(agent) == ()
@@ -163,9 +164,9 @@ async def test_the_releases_survive_a_renewal_and_never_count_unsigned() -> None
     etcd = Etcd()
     record = ReleasesRecord(deployed="a")
     etcd.put(keys.releases_record("main"), codec.dump(record))
-    upgrading = ReleaseRecords(etcd.connect(replace(KEYS, accepts_unsigned=True)), "main")
-    assert (await upgrading.read()).value == ReleasesRecord()
-    await upgrading.update(lambda _: record)
+    records = ReleaseRecords(etcd.connect(), "main")
+    assert (await records.read()).value == ReleasesRecord()
+    await records.update(lambda _: record)
     await etcd.connect(OrderKeys(("two", "one"))).sign_all_again()
     assert (await ReleaseRecords(etcd.connect(OrderKeys(("two",))), "main").read()).value == record
 
@@ -191,10 +192,9 @@ async def test_the_witness_reads_neither_an_order_s_settings_nor_its_output() ->
     assert await records.read_progress() == OrderProgress()
 
 
-async def test_an_upgrade_and_a_renewal_keep_the_records_and_the_witness_reads_no_key() -> None:
+async def test_a_renewal_keeps_the_records_and_the_witness_reads_no_key() -> None:
     etcd, wishes = Etcd(), EntryRequests(maintenance=MaintenanceMode("jo"))
-    etcd.put(keys.entry_record("main", "wishes"), codec.dump(wishes))
-    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_all_again()
+    await etcd.connect().commit((), (Put(keys.entry_record("main", "wishes"), codec.dump(wishes)),))
     records = EntryRecords(etcd.connect(), "main")
     await records.compare_and_swap((await records.read()).certificate, SITE)
     etcd.put(keys.entry_record("main", "dns"), b'{"node":"forged"}')
@@ -207,7 +207,7 @@ async def test_an_upgrade_and_a_renewal_keep_the_records_and_the_witness_reads_n
     assert shown.certificate.value == SITE.strip_private_keys()
 
 
-@pytest.mark.parametrize("known", [KEYS, OrderKeys(accepts_unsigned=True)])
+@pytest.mark.parametrize("known", [KEYS, OrderKeys(("other",))])
 async def test_a_drill_counts_as_ordered_only_with_a_signed_request(known: OrderKeys) -> None:
     etcd = Etcd()
     writer, node = (DrillRecords(etcd.connect(each), "main") for each in (known, KEYS))
@@ -219,11 +219,3 @@ async def test_a_drill_counts_as_ordered_only_with_a_signed_request(known: Order
     assert await node.has_signed_request(running, 1.0) is (known is KEYS)
     assert not await node.has_signed_request(running, 1000.0)
     assert not await node.has_signed_request(replace(running, id="again"), 1.0)
-
-
-async def test_the_witness_cannot_keep_its_keys_in_use_by_calling_them_sealed() -> None:
-    etcd = Etcd()
-    etcd.put(keys.entry_record("main", "certificate"), codec.dump(SITE))
-    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_all_again()
-    state = await EntryRecords(etcd.connect(), "main").read()
-    assert state.certificate.value == replace(SITE, is_sealed=False)

@@ -4,7 +4,7 @@ The record in etcd counts, unless the owner has written a newer one over SSH, as
 The owner's computer and the database nodes sign each copy with the order key, which no application machine has.
 So it does not matter which machine hands a copy over.
 
-Older versions of Flightmode did not sign, and a renewed key voids the signatures.  Such a copy counts
+Releases before 0.3.0 stored unsigned copies, and a renewed key voids the signatures.  Such a copy counts
 if a database node has it, or if every machine has it and runs its release.  While there is
 neither a record in etcd nor a signed copy, only a deploy settles a disagreement.
 """
@@ -45,9 +45,8 @@ class RecordChoice:
 
 
 def dump_copy(record: DeployRecord, keys: Sequence[str], path: str) -> str:
-    """Return the content of the file at this path.  A cluster from before signed orders has no key."""
-    content = codec.dump(record)
-    return (sign_file(keys[0], path, content) if keys else content).decode()
+    """Return the content of the file at this path."""
+    return sign_file(keys[0], path, codec.dump(record)).decode()
 
 
 def load_copy(text: str, keys: Sequence[str], path: str) -> RecordCopy:

@@ -26,7 +26,6 @@ from flightmode.parts.drills.steward.duty import DrillDuty
 from flightmode.parts.drills.steward.local_drill_record import DrillCopy
 from flightmode.parts.drills.store.preflight_facts import DRILL_PATHS, decode_drill_facts
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.postgres.settings import APPLICATION
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -45,8 +44,6 @@ def _build_drill_duty(config: Config, node: str, store: Store) -> Duty:
     conductor = partial(DrillDuty, node, records, client.ask, local_fault_client(), clocks, before_fault=keep)
     if config.nodes[node].kind is NodeKind.WITNESS:
         return conductor(is_witness=True).duty()
-    secrets_dir = locations_of(config, node).secrets_dir
-    conductor = partial(conductor, needs_order=partial(refuses_unsigned, secrets_dir))
     schedule = read_drill_schedule(config)
     if schedule is None:
         return conductor().duty()

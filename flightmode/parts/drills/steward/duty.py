@@ -43,8 +43,7 @@ class DrillDuty:
 
     `ask` GETs a path from an API.  `due` returns the schedule's request, if one is due.
     `before_fault` tells this node's alerts, because the fault may cut them off from etcd.
-    `needs_order` says whether a drill needs a signed request.  The witness can't sign, so it
-    follows only its own drill.
+    A drill needs a signed request.  The witness can't sign, so it follows only its own drill.
     """
 
     def __init__(
@@ -58,9 +57,8 @@ class DrillDuty:
         before_fault: Callable[[DrillsRecord], None] = lambda _: None,
         *,
         is_witness: bool = False,
-        needs_order: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._is_witness, self._needs_order = is_witness, needs_order
+        self._is_witness = is_witness
         self._me, self._records, self._ask = me, records, ask
         self._faults, self._clocks, self._due = faults, clocks, due
         self._before_fault, self._ended = before_fault, ""
@@ -104,7 +102,7 @@ class DrillDuty:
         return drill.plan.kind in WITH_FAULT or drill.fault_wall_s is None or bool(found.result)
 
     async def _lacks_signed_request(self, drill: RunningDrill, found: DrillStep) -> bool:
-        if not (found.begins and self._needs_order()):
+        if self._is_witness or not found.begins:
             return False
         return not await self._records.has_signed_request(drill, self._clocks.wall_s())
 

@@ -34,7 +34,6 @@ from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
 from flightmode.parts.entry.steward.state_cache import EntryStateCache
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki.private_files import read_private_text
-from flightmode.pki.signing_keys import refuses_unsigned
 from flightmode.steward.duty import Duty
 from flightmode.steward.hooks import AskNodes, StewardHooks, StewardSetup
 from flightmode.steward.loop import StewardClocks
@@ -100,8 +99,7 @@ def _build_certificate_duty(
         zones = tuple(map(normalize_domain, entry.dns.zones))
         dns = DnsChallenge(site, subject.domains, zones, provider, servers, clocks)
         obstacle = dns.find_obstacle if needs_dns_challenge(subject) else obstacle
-    may_seal = partial(refuses_unsigned, secrets_dir)
-    return CertificateDuty(records, subject, authority, obstacle, clocks, dns, may_seal).duty()
+    return CertificateDuty(records, subject, authority, obstacle, clocks, dns).duty()
 
 
 def _load_custom_ca_roots(secrets_dir: Path) -> str | None:

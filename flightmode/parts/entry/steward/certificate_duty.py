@@ -53,13 +53,8 @@ class CertificateDuty:
         obstacle: Obstacle,
         clocks: StewardClocks,
         dns: DnsChallenge | None = None,
-        may_seal: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`dns` is None without a DNS provider.  The subject then has no wildcard.
-
-        `may_seal` says whether every node can open a sealed record.
-        """
-        self._may_seal = may_seal
+        """`dns` is None without a DNS provider.  The subject then has no wildcard."""
         self._records, self._subject, self._authority = records, subject, authority
         self._obstacle, self._clocks, self._dns = obstacle, clocks, dns
         self._read_s = self._ask_s = float("-inf")
@@ -93,7 +88,7 @@ class CertificateDuty:
     async def _ensure_account_key(self, stored: StoredRecord[SiteCertificate]) -> StoredRecord[SiteCertificate]:
         """Create the account's key.  Sealing begins with a new one: the witness saw the old."""
         record = stored.value
-        if not record.is_sealed and self._may_seal():
+        if not record.is_sealed:
             record = certificate_renewal.seal_record(record, self._authority_time_s())
         elif record.account_key:
             return stored

@@ -109,7 +109,7 @@ async def test_only_a_database_node_begins_a_drill_and_only_on_request(is_signed
     if not is_signed:
         cluster.etcd.commit((), (Put(keys.duty_request("main", "drills"), b"{}"),))
     for is_witness in (True, False):
-        await cluster.turn(is_witness=is_witness, needs_order=lambda: True)
+        await cluster.turn(is_witness=is_witness)
         has_begun = bool(cluster.etcd.snapshot(keys.duty_request("main", "alert-test")).entries)
         assert has_begun is (is_signed and not is_witness)
 

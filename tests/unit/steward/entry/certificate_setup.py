@@ -61,7 +61,6 @@ class World:
     is_silent: bool = False
     refusal: AcmeError | None = None
     window: tuple[float, float] | None = None
-    may_seal: bool = False
     questions: int = 0
     placed: list[float] = field(default_factory=list)
     invalid: list[float] = field(default_factory=list)
@@ -75,7 +74,7 @@ class World:
         clocks = StewardClocks(lambda: self.wall_s - born_s, lambda: self.wall_s + skew_s)
         records = EntryRecords(self.etcd, "main")
         means = (Authority(self, subject), self._obstacle, clocks)
-        return CertificateDuty(records, subject, *means, may_seal=lambda: self.may_seal)
+        return CertificateDuty(records, subject, *means)
 
     async def record(self) -> SiteCertificate:
         return (await EntryRecords(MemoryStore(self.cluster), "main").read()).certificate.value

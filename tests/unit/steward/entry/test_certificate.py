@@ -1,6 +1,7 @@
 """The duty `certificate` in virtual time, against an authority that enforces the limits."""
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -13,6 +14,7 @@ from flightmode.parts.entry.rules.certificate_renewal import WEEK_S, build_subje
 from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
 from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import StewardClocks
+from simulator.memory.store import MemoryStore
 from tests.unit.steward.entry.certificate_setup import SHOP, START, Authority, World
 
 
@@ -157,7 +159,11 @@ async def test_in_a_year_of_troubles_the_site_always_has_a_certificate(seed: int
 async def test_sealing_replaces_the_keys_that_the_witness_has_seen_once() -> None:
     world = World(window=(START + 60 * DAY_S, START + 61 * DAY_S))
     await world.run(world.steward(), HOUR_S)
-    before, world.may_seal, world.obstacle = await world.record(), True, "not yet"
+    records = EntryRecords(MemoryStore(world.cluster), "main")
+    stored = (await records.read()).certificate
+    before = replace(stored.value, is_sealed=False)
+    await records.compare_and_swap(stored, before)
+    world.obstacle = "not yet"
     await world.run(world.steward(), 8 * HOUR_S)
     assert (await world.record()).pem == before.pem != ""
     world.obstacle = ""
