@@ -13,8 +13,6 @@ These can't be here, because a lower layer imports them:
 
 These import a higher layer:
 
-    provision/postpone_user_separation.py                   e7cd0cbe
-    operations/credentials/replace_short_certificates.py    0.2.0
     provision/checks/tuning_conflicts.py                    ce759504
     parts/app/operations/unexpanded_secrets.py              ce759504
 

@@ -10,7 +10,6 @@ from flightmode.operations.checks.verify_running_releases import read_running_re
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
 from flightmode.operations.checks.witness_wal_port import warn_of_unreachable_store
 from flightmode.operations.clients.ssh import connect_to_hosts
-from flightmode.operations.credentials.replace_short_certificates import replace_short_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
@@ -69,8 +68,6 @@ async def upgrade_and_verify(
 
     Raises what `RollingUpdate.update_all` and `verify_release` document.
     """
-    # Each machine gets them in its turn, when its processes restart anyway.
-    replace_short_certificates(cluster_dir, report)
     steps = await rolling.update_all(primary_last=True)
     await verify_release(cluster_dir, [rolling.desired_host(name) for name in cluster_dir.machines], release, report)
     await wait_for_proxies(cluster_dir, cluster_dir.machines, wait_s, report)

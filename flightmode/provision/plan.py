@@ -12,9 +12,7 @@ from flightmode.model.app import cache
 from flightmode.model.app.app_paths import STAGING
 from flightmode.model.app.app_paths import USER as APP_USER
 from flightmode.model.cluster.etcd_start import GUARD_DIR
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import CURRENT
-from flightmode.model.node_users import PROXY_USER
 from flightmode.model.web.entry_controller_settings import CONTROLLER
 from flightmode.model.web.entry_controller_settings import USER as ENTRY_USER
 from flightmode.older_releases.refused_settings import list_unknown_settings
@@ -70,12 +68,10 @@ from flightmode.provision.facts.host_facts import CLOCKS, HostFacts, ParentDirSt
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.network import nat, ufw_and_firewalld
 from flightmode.provision.packages.install_postgres_packages import NO_DEFAULT_CLUSTER, install_step
-from flightmode.provision.postpone_user_separation import postpone_separation
 from flightmode.provision.step import HostPlan as HostPlan
 from flightmode.provision.step import ProvisionStep as ProvisionStep
 from flightmode.provision.steps import user_separation
 from flightmode.provision.steps.plan_file_removals import list_removed_files, list_units_using_removed
-from flightmode.provision.steps.plan_memory_protection import plan_memory_protection
 from flightmode.provision.steps.witness_wal_units import adapt_wal_units, list_wal_cautions, plan_wal_cleanup
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
@@ -101,11 +97,8 @@ def plan_host_steps(
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
     `library`: the steps for the proxy's library.
     """
-    unfit: tuple[str, ...] = ()
-    if Ability.NODE_GROUP in facts.find_lasting_lacks(release):
-        wanted, unfit = postpone_separation(wanted, facts)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
-    unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
+    unfit = _list_obstacles(config, wanted, facts, release, now_s, present)
     if unfit:
         return HostPlan(wanted.name, unfit, ())
     cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts, release))
@@ -126,7 +119,6 @@ def plan_host_steps(
         *_plan_settings_check(config, wanted, facts),
         *plan_wal_cleanup(wanted, facts, is_new_cluster=is_new_cluster),
         *_plan_etcd_marker_removal(facts),
-        *plan_memory_protection(facts),
         *(each for each in writes if each not in late),
         *_plan_certificate_reload(wanted, facts),
         *_plan_kernel_settings(wanted, facts),
@@ -137,7 +129,6 @@ def plan_host_steps(
         *ufw_and_firewalld.plan_ufw_rules(wanted, facts.front),
         *_plan_systemd_units(config, wanted, facts, release),
         *(_plan_fence_restart(config, wanted, facts, release) if fence_too else ()),
-        *user_separation.plan_secrets_lockdown(config, wanted, facts),
     ]
     firewall = ufw_and_firewalld.describe_suspect_firewalls(facts.front)
     plan = HostPlan(wanted.name, (), tuple(steps), role=wanted.role, has_database=facts.serves is not None)
@@ -265,11 +256,8 @@ def _needs_new_release(step: ProvisionStep, facts: HostFacts, release: str) -> b
     """Whether the step writes a file that the host's older release must never start with.
 
     That release may refuse a key of flightmode.toml, and may not evict for the cache's server.
-    Its proxy can't read a file of the proxy's new user.
     """
     paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
-    given = {each.path for each in step.files if each.owned.owner.startswith(f"{PROXY_USER}:")}
-    paths |= {path for path in given & facts.held.keys() if Ability.NODE_GROUP in facts.release_lacks}
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 

@@ -25,6 +25,7 @@ from flightmode.errors import NodeUnreachable
 from flightmode.model.app.cache import DUTY, CacheReport
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.decision_memory import DecisionMemory
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.model.monitoring.history_feed_messages import NEWS_PATH, RecordNews
 from flightmode.model.monitoring.history_record import FILE, HistoryEvent, HistoryEventKind, HistoryPage
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
@@ -34,6 +35,7 @@ from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.pki import CertificateAuthority, client_context
 from flightmode.pki.entry_certificates import issue_entry_certificate
+from flightmode.pki.passwords import create_missing_secrets
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -70,6 +72,7 @@ certificate = "own"
 @asynccontextmanager
 async def node(config: Config, name: str, *tales: DecisionSummary) -> AsyncIterator[str]:
     """Serve as the API's process does, and yield the URL."""
+    create_missing_secrets(locations_of(config, name).secrets_dir, (ORDER_KEY,))
     ours, theirs = socket.socketpair()
     picture = AgentSnapshot(view(), Decision("serve", "", (), DecisionMemory(), 0.5), 0, tales)
     with ours, bind("127.0.0.1", config.nodes[name].api_port) as listening:

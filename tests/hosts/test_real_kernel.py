@@ -22,7 +22,6 @@ import tomlkit
 
 from bench.web.web_site import PAGE
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
-from flightmode.provision.desired.desired_state import KERNEL
 from hosts.cloud_image import cloud_layers, compiled_layer
 from hosts.commands import run
 from hosts.image import made_once
@@ -261,18 +260,12 @@ def pull_the_plug(story: KernelStory) -> None:
 
 
 def upgrade(story: KernelStory) -> None:
-    """The node has an earlier release's strict mode.  Its ratio lets so small a machine work."""
-    story.ask(f"printf 'vm.overcommit_ratio = 400\\nvm.overcommit_memory = 2\\n' >> {KERNEL} && sysctl -p {KERNEL}")
-    story.ask("systemctl restart flightmode-app")
-    limit = f"prlimit -d -o SOFT --noheadings -p {main_pid('app')}"
-    until_blocking(lambda: story.ask(limit).isdigit(), "the application's limit", SLOW_S)
     for name in NODES:
         story.me.hosts.ssh(name, f"cp -aln /{NEXT}/. {RELEASES}", within_s=SLOW_S)
     story.me = replace(story.me, environment=story.next_release)
     story.me.does("upgrade", f"--wait={SLOW_S}", within_s=3 * SLOW_S)
     story.until_served()
     assert ".next" in story.ask(f"readlink {CURRENT}")
-    assert story.ask(limit) == "unlimited"
     check_machine(story.me.hosts)
 
 

@@ -55,7 +55,6 @@ from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.rollout import reconcile_etcd_members
 from flightmode.provision.service_probes import service_health_scripts
 from flightmode.provision.steps import proxy_socket_dir, user_separation
-from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote import login_shell, ssh_master, ssh_prompts, ssh_session
 from flightmode.remote.port import RemoteCommandResult
@@ -168,12 +167,7 @@ def _render_release() -> Iterator[str]:
 
 
 def _render_user_separation() -> Iterator[str]:
-    """A running node still has the directories of the time before its users were separated."""
-    host = _desired_host(CONFIG, "ams")
-    facts = done(host)
-    held = {path: replace(state, mode=0o700, owner="postgres:postgres") for path, state in facts.held.items()}
-    yield from _scripts_of_steps(user_separation.plan_secrets_lockdown(CONFIG, host, replace(facts, held=held)))
-    yield user_separation.render_proxy_user_change(CONFIG, host)
+    yield user_separation.render_proxy_user_change(CONFIG, _desired_host(CONFIG, "ams"))
     yield proxy_socket_dir.render_socket_dir_script(Path("/run/pg/.s.PGSQL.6432"), "proxy", [Path("/run")], "postgres")
 
 
@@ -289,7 +283,7 @@ def _render_small_commands() -> Iterator[str]:
         second_storage._SPOOL_FILE,
         second_storage._SPOOL_STDIN,
     )
-    yield from (END_STRICT_MODE, IS_AUTOMATIC, ssh_session.PRINT_MARKS, ssh_master._GUARD, ssh_prompts._ASKPASS)
+    yield from (IS_AUTOMATIC, ssh_session.PRINT_MARKS, ssh_master._GUARD, ssh_prompts._ASKPASS)
     yield carry_witness_store._render_pack(Path("/var/lib/flightmode/wal"))
     yield rolling_update._render_wait_for_units(("one.service", "two.service"))
     yield install_postgres_packages.simulate_install_command(install_postgres_packages.required_packages(CONFIG))

@@ -4,7 +4,6 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -17,7 +16,6 @@ from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.checks.supported_release import require_supported_release
-from flightmode.operations.credentials.replace_short_certificates import should_replace_certificates
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.draft_directory import open_draft
 from flightmode.operations.local.progress_events import Report
@@ -31,9 +29,6 @@ from flightmode.operations.upgrade_release_or_os import (
 )
 from flightmode.parts.app.operations.unexpanded_secrets import warn_of_changing_secrets
 from flightmode.provision.apt_upgrade import OutdatedSoftware
-from flightmode.provision.plan import ProvisionStep
-
-_NEW_CERTIFICATES = ProvisionStep("get certificates that last as long as their authority")
 
 Postgres = Annotated[
     int | None,
@@ -118,9 +113,8 @@ async def _upgrade_flightmode(
     rolling, release = await prepare_release_upgrade(cluster_dir, wait_s=wait_s, report=report)
     await warn_of_changing_secrets(cluster_dir, list(map(rolling.desired_host, cluster_dir.machines)), report)
     if only_plan:
-        on_each = [_NEW_CERTIFICATES] if should_replace_certificates(cluster_dir, report) else []
         running = await read_all_releases(cluster_dir, rolling)
-        await _print_upgrade_plan(rolling, on_each, json=json)
+        await _print_upgrade_plan(rolling, json=json)
         others = {each for host in running.values() for each in host.releases} - {release}
         _print_notes(select_notes(cluster_dir.config, others))
         return
@@ -182,13 +176,7 @@ def _report_pending_reboots(cluster_dir: ClusterDir, found: Mapping[str, Outdate
         raise RequestUnfinished("\n  ".join((text, *unread)), hint="sudo apt-get update")
 
 
-async def _print_upgrade_plan(
-    rolling: RollingUpdate,
-    on_each: Sequence[ProvisionStep] = (),
-    *,
-    json: bool,
-) -> None:
+async def _print_upgrade_plan(rolling: RollingUpdate, *, json: bool) -> None:
     primary = await rolling.find_healthy_primary()
     plans = await rolling.plan_machines(rolling.order_machines(primary))
-    plans = [replace(each, steps=(*each.steps, *on_each)) for each in plans]
     show_rolling_plan(plans, switches_over=primary, drains=rolling.drains, json=json)

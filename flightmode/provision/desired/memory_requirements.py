@@ -3,17 +3,14 @@
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.provision.desired.desired_state import KERNEL, DesiredHost, HostRole
+from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 
 NEEDED_MB: Final = {HostRole.DATABASE: 1024, HostRole.WITNESS: 512, HostRole.APP: 512}
 """The sizes that providers sell.  docs/reference/machines.md has the measurements."""
 _REPORTED: Final = 0.78
 """The kernel keeps some memory for itself and for crash dumps, and reports only the rest."""
-OVERCOMMIT: Final = "vm.overcommit_memory"
 
-SCRIPT: Final = f"""awk '$1 == "MemTotal:" {{ print "memory", int($2 / 1024) }}' /proc/meminfo
-[ ! -w /proc/sys/vm/overcommit_memory ] || ! grep -qsx '{OVERCOMMIT} = 2' {KERNEL} || echo 'kernel {OVERCOMMIT} 2' """
-"""Prints the size, and the strict mode if an earlier release's file sets it."""
+SCRIPT: Final = """awk '$1 == "MemTotal:" { print "memory", int($2 / 1024) }' /proc/meminfo"""
 
 
 def report_too_little_memory(wanted: DesiredHost, memory_mb: int | None) -> Iterator[str]:

@@ -15,7 +15,6 @@ from flightmode.model.monitoring.status import Status
 from flightmode.provision.desired.desired_state import ETCD
 from flightmode.provision.plan import TAKEOVER, HostPlan, ProvisionStep
 from flightmode.provision.step import RUN_AGAIN
-from flightmode.provision.steps.user_separation import CLOSING
 
 
 def split_off_restarts(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
@@ -52,11 +51,8 @@ def split_off_etcd_restart(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
 
 
 def split_off_proxy_takeover(plan: HostPlan) -> tuple[HostPlan, HostPlan]:
-    """Split a plan into the other steps and the proxy's takeover, which needs a primary.
-
-    The secrets are closed only after that.
-    """
-    return _split_plan(plan, lambda step: step.title not in (TAKEOVER, CLOSING))
+    """Split a plan into the other steps and the proxy's takeover, which needs a primary."""
+    return _split_plan(plan, lambda step: step.title != TAKEOVER)
 
 
 def _is_etcd_restart(step: ProvisionStep) -> bool:

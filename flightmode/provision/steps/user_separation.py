@@ -1,7 +1,7 @@
 """Keeps a database node's secrets from PostgreSQL and from its proxy.  Pure.
 
-docs/explanation/node-users.md describes the result.  On a running node the order matters: each
-process first gets its new rights and files, and the directories are closed last.
+docs/explanation/node-users.md describes the result.  A proxy changes its user when `proxy.socket_dir`
+moves into or out of a directory of PostgreSQL (FM637).
 """
 
 import inspect
@@ -17,8 +17,6 @@ from flightmode.model.app import app_report
 from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_USER, SHIELD
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, CLIENTS
-from flightmode.postgres.settings import SUPERUSER
-from flightmode.program_files import render_program
 from flightmode.provision.commands.restart_commands import proxy_takeover_command
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import (
@@ -32,13 +30,11 @@ from flightmode.provision.desired.desired_state import (
     HostRole,
     Ownership,
 )
-from flightmode.provision.desired.systemd_units import PROGRAM, PROXY_HOME, PROXY_RUN_DIR
+from flightmode.provision.desired.systemd_units import PROXY_HOME, PROXY_RUN_DIR
 from flightmode.provision.facts.host_facts import HostFacts
-from flightmode.provision.step import ProvisionStep
 from flightmode.provision.steps import proxy_socket_dir, proxy_takeover_relay
 from flightmode.proxy.process_takeover_protocol import takeover_socket_path
 
-CLOSING: Final = "close the node's secrets to PostgreSQL"
 OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"
 _RELAY_UNIT: Final = "flightmode-relay"
 _PUBLIC_TLS: Final = ("ca.crt", CLIENTS)
@@ -101,8 +97,7 @@ def _separate_proxy(config: Config, host: DesiredHost, bundle: HostBundle) -> De
 
 def list_deferred_directories(wanted: DesiredHost, facts: HostFacts) -> list[str]:
     """List the directories whose new owner would lock a running process out."""
-    paths = [*CLOSED] if wanted.role is HostRole.DATABASE and facts.is_unit_active(AGENT) else []
-    paths += [app_report.LEASES] if needs_proxy_user_change(wanted, facts) else []
+    paths = [app_report.LEASES] if needs_proxy_user_change(wanted, facts) else []
     held = {path: facts.held[path].owner for path in paths if path in facts.held}
     owners = {path: each.owner for path, each in wanted.directories.items()}
     return [path for path, owner in held.items() if owners.get(path, owner) != owner]
@@ -151,8 +146,7 @@ def render_as_agent(config: Config, argv: Sequence[str]) -> str:
     user, shield = config.postgres.user, f"+{SHIELD.removeprefix('CAP_').lower()}"
     who = join(("setpriv", f"--reuid={user}", f"--regid={user}", "--reset-env"))
     rights = f"--groups={NODE_GROUP} --inh-caps={shield} --ambient-caps={shield}"
-    choose = f"getent group {NODE_GROUP} >/dev/null && echo {rights} || echo --init-groups"
-    return f"cd / && {who} $({choose}) -- {join(argv)}"
+    return f"cd / && {who} {rights} -- {join(argv)}"
 
 
 def list_users_to_add(wanted: DesiredHost) -> tuple[str, ...]:
@@ -160,63 +154,3 @@ def list_users_to_add(wanted: DesiredHost) -> tuple[str, ...]:
     if wanted.role is not HostRole.DATABASE:
         return ()
     return (NODE_GROUP, PROXY_USER) if wanted.proxy_user == PROXY_USER else (NODE_GROUP,)
-
-
-def plan_secrets_lockdown(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
-    """Plan the last step on a running node.  It checks that nobody would be locked out."""
-    paths = [each for each in list_deferred_directories(wanted, facts) if each in CLOSED]
-    if not paths:
-        return []
-    needy = [AGENT, STEWARD]
-    needy += [PROXY] if wanted.has_proxy and wanted.proxy_user != PROXY_USER else []
-    uses_old = render_old_paths_check(config, wanted)
-    waits = f"while {uses_old}; do sleep 0.2; done"
-    # A server that has not restarted gets the new paths only with a reload.
-    reload = join((PROGRAM, "reload", wanted.name))
-    backup = quote(str(locations_of(config, wanted.name).backup_dir))
-    forget = f"rm -f {backup}/pgbackrest.conf {backup}.refill/pgbackrest.conf"
-    command = render_program(
-        __file__,
-        "lock_down_secrets.sh",
-        node_group=NODE_GROUP,
-        units=" ".join(needy),
-        check_own_proxy=render_own_proxy_check(wanted.postgres_user),
-        uses_old_paths=uses_old,
-        reload=reload,
-        wait_for_new_paths=quote(waits),
-        remove_backup_confs=render_as_user(wanted.postgres_user, forget),
-        paths=" ".join(paths),
-    )
-    return [ProvisionStep(CLOSING, command, in_turn=True)]
-
-
-def render_old_paths_check(config: Config, wanted: DesiredHost) -> str:
-    """Render a command that succeeds while PostgreSQL may need a file of the node's `tls`.
-
-    Both count: the settings that the server has loaded, and the file that it will read next.
-    A server that runs and does not say may need one.  pg_isready exits with 2 if none runs.
-    """
-    port = str(config.nodes[wanted.name].postgres_port)
-    server = join(("-U", SUPERUSER, "-h", wanted.socket_dir, "-p", port, "-d", "postgres"))
-    script = f"""! grep -qsF {ETC}/tls/ {quote(f"{wanted.data_dir}/flightmode.conf")} || exit 0
-if loaded=$(timeout 10 psql {server} -XqAtwc 'SHOW ALL' </dev/null 2>/dev/null); then
-    printf %s "$loaded" | grep -qF {ETC}/tls/
-else
-    pg_isready -q {server}; [ $? != 2 ]
-fi"""
-    return render_as_user(wanted.postgres_user, script)
-
-
-def render_own_proxy_check(user: str) -> str:
-    """Render commands that fail if a proxy that the operator has started lacks the group `$gid`."""
-    told = (
-        f"a proxy that you have started lacks the group {NODE_GROUP}, and would lose its files: "
-        "start it as docs/how-to/proxy-on-a-node.md says, and repeat this command"
-    )
-    return f"""for each in $(grep -lszx proxy /proc/[0-9]*/cmdline); do
-    at=${{each%/cmdline}}
-    [ "$(stat -c %U "$at" 2>/dev/null)" = {quote(user)} ] &&
-        grep -qszE '(^|/)flightmode$' "$each" && ! grep -qsF /{PROXY} "$at/cgroup" &&
-        grep -s ^Groups: "$at/status" | grep -qvw "$gid" &&
-        {{ echo "process ${{at#/proc/}}:" {quote(told)} >&2; exit 1; }}
-done"""

@@ -101,7 +101,6 @@ def test_the_plan_prints_them_beside_its_json(
     monkeypatch.setattr(command, "prepare_release_upgrade", AsyncMock(return_value=(rolling, NEW)))
     monkeypatch.setattr(command, "require_supported_release", AsyncMock())
     monkeypatch.setattr(command, "read_all_releases", AsyncMock(return_value={"web": host}))
-    monkeypatch.setattr(command, "should_replace_certificates", Mock(return_value=False))
     (toml := tmp_path / "flightmode.toml").write_text(TEXT)
     with err.capture() as said:
         command.upgrade(toml, plan=True, json=True)

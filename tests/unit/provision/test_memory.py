@@ -2,7 +2,6 @@
 
 import subprocess
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -11,10 +10,8 @@ from flightmode.config.derived.derived_values import postgres_parameters
 from flightmode.machine.total_memory import memory_mb
 from flightmode.postgres.system.memory_limit import compute_limit_bytes
 from flightmode.provision.desired import memory_requirements
-from flightmode.provision.desired.desired_state import KERNEL
 from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
 from flightmode.provision.plan import plan_host_steps
-from flightmode.provision.steps.plan_memory_protection import END_STRICT_MODE, KEPT_RATIO
 from tests.unit.provision.plan_setup import BARE, CONFIG, NOW_S, RELEASE, TEXT, done, want
 
 
@@ -53,28 +50,3 @@ def test_provision_and_the_agent_read_the_same_memory() -> None:
 def test_the_limit_follows_the_machine_and_the_settings(total_mb: int, parameter: str, limit_mb: int) -> None:
     config = parse_config(f"{TEXT}[postgres.parameters]\n{parameter}\n", name="it")
     assert compute_limit_bytes(total_mb, postgres_parameters(config)) == limit_mb << 20
-
-
-def test_strict_mode_ends_before_the_file_that_shows_it_is_replaced() -> None:
-    facts = replace(BARE, kernel={memory_requirements.OVERCOMMIT: "2"})
-    titles = [each.title for each in plan_host_steps(CONFIG, want("ams"), facts, RELEASE, NOW_S).steps]
-    assert titles.index("take back Flightmode's vm.overcommit_memory = 2") < titles.index(f"write {KERNEL}")
-
-
-@pytest.mark.parametrize(
-    ("of_owner", "live", "sets", "keeps_ratio"),
-    [
-        ("#vm.overcommit_memory = 2", 2, "0", False),
-        ("", 1, "", False),
-        ("vm/overcommit_memory=1", 2, "1", False),
-        (" -vm.overcommit_memory = 2", 2, "", True),
-    ],
-)
-def test_the_owner_s_mode_stays(tmp_path: Path, of_owner: str, live: int, sets: str, keeps_ratio: bool) -> None:
-    (ours := tmp_path / "ours").write_text("vm.overcommit_memory = 2\nvm.overcommit_ratio = 95\n")
-    listing = f"# /etc/sysctl.d/30-own.conf\n{of_owner}\n\n# {ours}\n{ours.read_text()}"
-    script = END_STRICT_MODE.replace(KERNEL, str(ours)).replace(KEPT_RATIO, f"{tmp_path}/ratio")
-    script = script.replace("/lib/systemd/systemd-sysctl", "list").replace("/proc", str(tmp_path))
-    programs = f"""list() {{ cat; }}; sysctl() {{ [ "$1" = -n ] && echo {live} || echo "${{2#*=}}"; }}\n"""
-    assert subprocess.check_output(["sh", "-c", programs + script], input=listing, text=True).strip() == sets
-    assert [each.read_text() for each in tmp_path.glob("ratio")] == ["vm.overcommit_ratio = 95\n"] * keeps_ratio

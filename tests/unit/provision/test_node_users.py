@@ -16,7 +16,6 @@ from flightmode.api.server.auth import AccessControl, CallerKind
 from flightmode.api.server.https import common_name
 from flightmode.daemon.proxy import check_proxy_can_start
 from flightmode.errors import BundleMissing
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
@@ -31,10 +30,9 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import FileState, HostFacts
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import TAKEOVER, HostPlan, plan_host_steps
-from flightmode.provision.postpone_user_separation import postpone_separation
 from flightmode.provision.rollout.host_restart_order import split_off_proxy_takeover, split_off_restarts
 from flightmode.provision.steps.proxy_takeover_relay import relay_takeover
-from flightmode.provision.steps.user_separation import CLOSING, OF_POSTGRES
+from flightmode.provision.steps.user_separation import OF_POSTGRES
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from tests.unit.provision.node_users_setup import edit_proxy, toml
 from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, done, planned, want
@@ -54,15 +52,12 @@ def list_contents(host: DesiredHost, directory: str) -> dict[str, bytes]:
 
 
 def describe_shared_user(host: DesiredHost) -> HostFacts:
-    """The node as an older release has left it."""
+    """The node while its proxy has PostgreSQL's user."""
     facts = done(host)
-    held = {p: h for p, h in facts.held.items() if not p.startswith((PROXY_HOME, OF_POSTGRES))}
-    held |= dict.fromkeys(CLOSED, FileState(0o700, "postgres:postgres", ""))
+    held = {p: h for p, h in facts.held.items() if not p.startswith(PROXY_HOME)}
     held[f"{UNITS}/{PROXY}"] = FileState(0o644, "root:root", "old")
     listeners = {**facts.listeners, 6432: "systemd"}
-    return replace(
-        facts, held=held, listeners=listeners, proxy_user="postgres", release_lacks=frozenset({Ability.NODE_GROUP})
-    )
+    return replace(facts, held=held, listeners=listeners, proxy_user="postgres")
 
 
 def plan_node(toml: Path, facts: HostFacts, release: str) -> HostPlan:
@@ -122,30 +117,13 @@ def test_the_proxy_can_start_with_its_own_files(toml: Path, tmp_path: Path) -> N
     assert check_proxy_can_start(here.config, ProxyPaths(tls, stem, tmp_path / "secrets", tmp_path / "run"))
 
 
-def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None:
+def test_a_proxy_that_gets_its_own_user_keeps_its_clients(toml: Path) -> None:
     steps = plan_node(toml, describe_shared_user(describe_node(toml)), "newer")
-    assert not [each for each in steps.steps[:-1] if each.title.endswith(CLOSED)]
-    takeover, closing = split_off_proxy_takeover(split_off_restarts(steps)[1])[1].steps
-    assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
-    assert closing.command.index("flightmode reload ams") < closing.command.index("install -d")
+    (takeover,) = split_off_proxy_takeover(split_off_restarts(steps)[1])[1].steps
+    assert takeover.title == TAKEOVER
     assert takeover.command.index("proxy-socket-dir.sh") < takeover.command.index("relay_takeover")
     assert "rm -f /run/flightmode/proxy-users" in takeover.command
     assert "systemctl restart" not in takeover.command
-    assert "backup.refill" in closing.command
-
-
-def test_a_host_that_keeps_an_older_release_keeps_its_users(toml: Path) -> None:
-    write_private(toml.parent / "users", '"app" "word"\n')
-    edit_proxy(toml, 'users_file = "users"\nsocket_dir = "/srv/sockets"')
-    facts = describe_shared_user(describe_node(toml))
-    kept, unfit = postpone_separation(describe_node(toml), facts)
-    assert not unfit
-    assert not [each.path for each in kept.files if PROXY_USER in f"{each.content!r}{each.owned}"]
-    assert SOCKET_UNIT not in kept.units
-    steps = plan_node(toml, facts, RELEASE).steps
-    assert not {f"write {UNITS}/{PROXY}", CLOSING} & {each.title for each in steps}
-    assert not [each.title for each in steps if PROXY_USER in each.command]
-    assert not [each.title for each in steps if each.title.endswith(CLOSED)]
 
 
 @pytest.mark.parametrize(

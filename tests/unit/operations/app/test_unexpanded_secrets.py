@@ -66,7 +66,6 @@ def test_an_upgrade_names_them_until_the_machines_have_the_new_values(
     )
     monkeypatch.setattr(upgrade, "prepare_release_upgrade", AsyncMock(return_value=(rolling, "new")))
     monkeypatch.setattr(upgrade, "read_all_releases", AsyncMock(return_value={}))
-    monkeypatch.setattr(upgrade, "should_replace_certificates", Mock(return_value=False))
     monkeypatch.setattr(upgrade, "require_no_flight", AsyncMock())
     monkeypatch.setattr(upgrade, "upgrade_and_verify", AsyncMock(return_value=0))
 

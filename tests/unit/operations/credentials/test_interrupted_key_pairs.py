@@ -13,7 +13,7 @@ from flightmode.operations.credentials.renewal_record import begin_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.pki import CertificateAuthority, app_certificates, check_certificate
 from flightmode.pki.certificate_checks import is_key_pair
-from tests.unit.operations.credentials.replace_short_certificates_setup import PARTS, read_leaves
+from tests.unit.operations.credentials.certificate_lifetimes_setup import PARTS, read_leaves
 
 
 def copy_after_each_rename(toml: Path, room: Path, work: Callable[[], object]) -> list[Path]:

@@ -9,7 +9,6 @@ from cryptography import x509
 
 from flightmode.errors import CertificateInvalid, FileMissing
 from flightmode.operations.credentials.renew_certificates import issue_certificates
-from flightmode.operations.credentials.replace_short_certificates import replace_short_certificates
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import replace_old_certificate
@@ -17,7 +16,7 @@ from flightmode.pki import CertificateAuthority, app_certificates, authority, ch
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.revocation import update_revocation_list
 from flightmode.pki.revoked_serials import REVOKED, read_serials
-from tests.unit.operations.credentials.replace_short_certificates_setup import PARTS, read_leaves
+from tests.unit.operations.credentials.certificate_lifetimes_setup import PARTS, read_leaves
 
 
 @pytest.fixture
@@ -31,27 +30,13 @@ def shorten(here: ClusterDir, folder: str) -> None:
     (here.home / folder / "client.crt").write_bytes(issuer.issue_client("short", 825).certificate)
 
 
-@pytest.mark.slow_but_first
-@pytest.mark.parametrize("folder", ["operator", "apps/web/tls", "entries/fra/tls", "cache/wit/tls"])
-def test_one_short_certificate_brings_new_keys_that_end_with_the_ca(here: ClusterDir, folder: str) -> None:
+def test_a_renewal_brings_new_keys_that_end_with_the_ca(here: ClusterDir) -> None:
     old = read_leaves(here)
-    shorten(here, folder)
-    replace_short_certificates(here, print)
+    issue_certificates(here)
     new = read_leaves(here)
     ends = {read_certificate(here.home / each / "ca.crt").not_valid_after_utc for each in ("ca", "ca/apps")}
     assert all(min(ends) <= each.not_valid_after_utc <= max(ends) for each in new.values())
     assert all(each.public_key() != old[path].public_key() for path, each in new.items())
-    replace_short_certificates(here, print)
-    assert read_leaves(here) == new
-
-
-def test_a_missing_key_of_the_ca_is_only_a_warning(here: ClusterDir) -> None:
-    shorten(here, "operator")
-    old, told = read_leaves(here), list[object]()
-    (here.home / "ca/ca.key").unlink()
-    replace_short_certificates(here, told.append)
-    assert "certs renew" in str(told)
-    assert read_leaves(here) == old
 
 
 def test_a_reinstall_revokes_what_the_proxy_and_the_entry_have_had(here: ClusterDir) -> None:
@@ -73,7 +58,6 @@ def test_an_application_s_way_into_etcd_stays_short_and_is_all_revoked(here: Clu
     issue_certificates(here)
     second = read_certificate(tls / "client.crt")
     assert check_certificate(tls, "client").days_left <= 825
-    replace_short_certificates(here, print)
     app_certificates.renew_app_certificate(here.home, "web")
     listed = x509.load_der_x509_crl(update_revocation_list(here.home) or b"")
     assert {each.serial_number for each in listed} == {first.serial_number, second.serial_number}
@@ -117,10 +101,9 @@ def test_an_expired_ca_issues_nothing(here: ClusterDir) -> None:
 
 def test_the_applications_ca_is_not_replaced_when_only_its_key_is_away(here: ClusterDir) -> None:
     shorten(here, "operator")
-    old, trusted, told = read_leaves(here), (here.home / "ca/apps/ca.crt").read_bytes(), list[object]()
+    old = read_leaves(here)
+    trusted = (here.home / "ca/apps/ca.crt").read_bytes()
     (here.home / "ca/apps/ca.key").unlink()
-    replace_short_certificates(here, told.append)
-    assert "ca/apps/ca.key" in str(told)
     with pytest.raises(FileMissing):
         issue_certificates(here)
     assert read_leaves(here) == old

@@ -1,4 +1,4 @@
-"""The setup that `test_replace_short_certificates.py` shares with other tests."""
+"""The setup that `test_certificate_lifetimes.py` shares with other tests."""
 
 from cryptography import x509
 
