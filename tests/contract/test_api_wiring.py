@@ -21,6 +21,7 @@ from flightmode.config import Config, locations_of, parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.config.derived.derived_values import api_url
 from flightmode.daemon import api
+from flightmode.daemon.factories import build_key_reader
 from flightmode.errors import NodeUnreachable
 from flightmode.model.app.cache import DUTY, CacheReport
 from flightmode.model.cluster.decision import Decision
@@ -38,6 +39,7 @@ from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.passwords import create_missing_secrets
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
+from flightmode.store.signed_store import SignedStore
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.api_over_https_setup import ask
 from tests.contract.proxy_reports_setup import toml
@@ -127,7 +129,8 @@ async def test_an_entry_gets_the_drain_that_another_node_has_stored(
     issue_entry_certificate(apps, authority, "web", tmp_path / "entry")
     ports: dict[str, object] = {name: free_port() for name in ("ams", "fra", "wit")}
     config = parse_config(toml(free_port(), ports) + EXPECTS + ENTRY, base=tmp_path)
-    web, records = client_context(tmp_path / "entry", "client"), EntryRecords(store, "main")
+    web = client_context(tmp_path / "entry", "client")
+    records = EntryRecords(SignedStore(store, "main", build_key_reader(config, "fra")), "main")
     report, drained = (
         {"report": codec.to_data(EntryReport("web"))},
         EntryRequests((MachineDrain("web"),)),

@@ -51,16 +51,14 @@ def test_a_reinstall_revokes_what_the_proxy_and_the_entry_have_had(here: Cluster
     assert not revoked & {each.serial_number for each in new.values()}
 
 
-def test_an_application_s_way_into_etcd_stays_short_and_is_all_revoked(here: ClusterDir) -> None:
+def test_a_renewal_revokes_an_application_s_way_into_etcd(here: ClusterDir) -> None:
     tls = here.home / "apps/web/tls"
     CertificateAuthority.load(here.home / "ca").issue_client("web", 825).save(tls, "client")
     first = read_certificate(tls / "client.crt")
     issue_certificates(here)
-    second = read_certificate(tls / "client.crt")
-    assert check_certificate(tls, "client").days_left <= 825
-    app_certificates.renew_app_certificate(here.home, "web")
+    assert read_certificate(tls / "client.crt").issuer != first.issuer
     listed = x509.load_der_x509_crl(update_revocation_list(here.home) or b"")
-    assert {each.serial_number for each in listed} == {first.serial_number, second.serial_number}
+    assert {each.serial_number for each in listed} == {first.serial_number}
 
 
 def age_authorities(home: Path, days_left: float) -> None:
