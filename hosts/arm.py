@@ -1,4 +1,4 @@
-"""Unpacks Debian 12 for ARM with its Python, and a qemu-user that runs programs in it.
+"""Unpacks the libraries of Debian 12 for ARM, and a qemu-user that runs programs in it.
 
 `python -m hosts.arm` prints the directory.  Its script `run` takes a program and its arguments.
 """
@@ -16,11 +16,11 @@ _HOME: Final = CACHE / "arm-bookworm"
 def _unpack(draft: Path) -> None:
     """qemu is Debian 13's, because Debian 12's refuses PR_SET_CHILD_SUBREAPER, which the fence needs."""
     mirror = [uri for uri, release in sources_of("bookworm") if release == "bookworm"][:1]
-    options = ("--download-only", "--arch=arm64", "--variant=minbase", "--include=python3-minimal,libpython3-stdlib")
+    options = ("--download-only", "--arch=arm64", "--variant=minbase")
     run("debootstrap", *options, "bookworm", str(draft / "download"), *mirror)
     # qemu looks for each path in this root first, so a /tmp or /proc there would hide the real one.
     for package in draft.glob("download/var/cache/apt/archives/*.deb"):
-        if package.name.startswith(("lib", "zlib", "python")):
+        if package.name.startswith(("lib", "zlib")):
             run("dpkg", "--extract", str(package), str(draft / "root"))
     unpacked(draft, "qemu-user", "trixie")
     (draft / "run").write_text(

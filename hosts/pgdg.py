@@ -200,7 +200,7 @@ def unpacked_libraries(trees: Path, package: str, suite: str) -> Path:
     (apt / "archives/partial").mkdir(parents=True, exist_ok=True)
     (apt / "status").touch()
     # With an empty status file, apt takes nothing for installed.
-    options = [*_apt_options(apt), f"-oDir::State::status={apt}/status", "-oDir::Cache::archives=archives"]
+    options = [*apt_options(apt), f"-oDir::State::status={apt}/status", "-oDir::Cache::archives=archives"]
     run("apt-get", "-qy", *options, "install", "--download-only", "--no-install-recommends", *libraries)
     for library in apt.glob("archives/*.deb"):
         run("dpkg-deb", "-x", str(library), str(trees / "libraries"))
@@ -214,10 +214,10 @@ def _download(apt: Path, suite: str, packages: Sequence[str], to: Path) -> None:
     lines = (f"deb {uri} {release} main\n" for uri, release in sources_of(suite))
     (apt / "sources.list").write_text("".join(lines))
     for words in (["update", "--error-on=any"], ["download", *packages]):
-        run("env", "-C", str(to), "apt-get", "-q", *_apt_options(apt), *words)
+        run("env", "-C", str(to), "apt-get", "-q", *apt_options(apt), *words)
 
 
-def _apt_options(apt: Path) -> list[str]:
+def apt_options(apt: Path) -> list[str]:
     sources = [f"-oDir::Etc::SourceList={apt}/sources.list", "-oDir::Etc::SourceParts=-"]
     return [*sources, f"-oDir::State::Lists={apt}/lists", f"-oDir::Cache={apt}"]
 

@@ -1,30 +1,35 @@
 # How `./dev wheel` builds a release, and `./dev arm` tests it for ARM.  Sourced by ./dev.
 # shellcheck shell=bash
 
-# conda-forge has compilers for both processors that link against an old glibc.  llvm-tools must be
-# of rustc's own LLVM, because no other version reads its profiles.
+# conda-forge has C compilers for both processors that link against an old glibc.
 GLIBC=2.28
-TOOLS=("rust=1.94.0" "rust-std-aarch64-unknown-linux-gnu=1.94.0" "llvm-tools=21" gcc_impl_linux-{64,aarch64}
-    sysroot_linux-{64,aarch64}"=$GLIBC" "auditwheel=6" patchelf)
+TOOLS=(gcc_impl_linux-{64,aarch64} sysroot_linux-{64,aarch64}"=$GLIBC" "auditwheel=6" patchelf)
 TOOLCHAIN=/var/cache/flightmode-programs/wheels-$(cksum <<<"${TOOLS[*]}" | cut -d' ' -f1)
+ARM_PYTHON=/var/cache/flightmode-programs/python-3.14-aarch64
 SCRATCH=$ROOT/.flightmode/wheel
 
-# Sets ARM to the directory of hosts/arm.py.
+# Sets ARM to the directory of hosts/arm.py, and WHEEL_TOOLS to that of hosts/wheel_tools.py.
 need_cross_tools() {
     [ "$(uname -m)" = x86_64 ] || die "the compilers for wheels run only on x86_64" "pip wheel --no-deps ."
     need servers python hosts
     need_python
+    need_cargo
+    need_conda_in "$ARM_PYTHON" --platform linux-aarch64 --no-pyc python=3.14
     need_conda_in "$TOOLCHAIN" "${TOOLS[@]}"
     # conda's gcc writes its own directory into each program, where root would then look for libraries on each server.
     as_root sed -i 's/%{!static:-rpath [^}]*}//' "$TOOLCHAIN"/lib/gcc/*/*/specs
     step "unpack Debian 12 for ARM, and qemu-user" "can debootstrap and apt-get reach a mirror?" \
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.arm
     ARM=$(tail -n 1 "$LOG")
+    step "unpack Debian's Rust for ARM, and llvm-profdata" "can apt-get reach a mirror?" \
+        as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.wheel_tools
+    WHEEL_TOOLS=$(tail -n 1 "$LOG")
 }
 
 compiling_for() { # compiling_for PROCESSOR [NAME=VALUE…] COMMAND…
-    local tools=$TOOLCHAIN/bin/$1-conda-linux-gnu target=$1_unknown_linux_gnu
-    as_owner env PATH="$TOOLCHAIN/bin:$PATH" CARGO_TARGET_DIR="$ROOT/target/cross" \
+    local tools=$TOOLCHAIN/bin/$1-conda-linux-gnu target=$1_unknown_linux_gnu rustc=rustc
+    [ "$1" = x86_64 ] || rustc=$WHEEL_TOOLS/rustc
+    as_owner env RUSTC="$rustc" CARGO_TARGET_DIR="$ROOT/target/cross" \
         CARGO_BUILD_TARGET="$1-unknown-linux-gnu" "CC_$target=$tools-gcc" "AR_$target=$tools-ar" \
         CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER="$TOOLCHAIN/bin/x86_64-conda-linux-gnu-gcc" \
         CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER="$TOOLCHAIN/bin/aarch64-conda-linux-gnu-gcc" \
@@ -58,7 +63,7 @@ finish_wheel() { # finish_wheel PROCESSOR PYTHON [EMULATOR]
     for each in "$SCRATCH/$1"/*.data/scripts/*; do "${@:3}" "$each" --help || return; done
     env -C "$SCRATCH/$1" "${@:3}" "$2" -B -S -c 'import flightmode._native' || return
     ! readelf --dynamic "$SCRATCH/$1"/{*.data/scripts/*,flightmode/*.so} | grep -E 'RPATH|RUNPATH' || return
-    compiling_for "$1" auditwheel repair --wheel-dir "$SCRATCH/dist" "$SCRATCH"/raw/*.whl
+    as_owner env PATH="$TOOLCHAIN/bin:$PATH" auditwheel repair --wheel-dir "$SCRATCH/dist" "$SCRATCH"/raw/*.whl
 }
 
 build_wheels() {
@@ -70,11 +75,11 @@ build_wheels() {
     step "build the wheel without binaries, and flightmode-client" "$see" \
         as_owner env FLIGHTMODE_RUST=no "${PIP_WHEEL[@]}" --wheel-dir "$SCRATCH/dist" "$SCRATCH"/source{,/client}
     step "compile for aarch64" "$see" compile_wheel aarch64 ""
-    step "check that wheel" "$see" finish_wheel aarch64 "$ARM/root/usr/bin/python3" "$ARM/run"
+    step "check that wheel" "$see" finish_wheel aarch64 "$ARM_PYTHON/bin/python3" "$ARM/run"
     step "compile a proxy that counts what it does" "$see" compile_counting_proxy
     step "put it under load" "$see" \
         env PYTHONPATH="$SCRATCH/counting:$ROOT" python -B "$ROOT/bench/pooling/proxy_train.py" "$SCRATCH/counts"
-    as_owner "$TOOLCHAIN/bin/llvm-profdata" merge -o "$SCRATCH/proxy.profdata" "$SCRATCH"/counts/*.profraw
+    as_owner "$WHEEL_TOOLS/llvm-profdata" merge -o "$SCRATCH/proxy.profdata" "$SCRATCH"/counts/*.profraw
     step "compile for x86_64, with those counts" "$see" compile_wheel x86_64 "-Cprofile-use=$SCRATCH/proxy.profdata"
     step "check that wheel" "$see" finish_wheel x86_64 "$VENV/bin/python"
     as_owner env -C "$ROOT" python -m requirements.pin_binaries "$SCRATCH/dist"
@@ -96,7 +101,7 @@ test_arm_wheel() { # test_arm_wheel WHEEL [ARGUMENT OF PYTEST…]
     cp "$VENV/pyvenv.cfg" "$ROOT/bench/pooling/installed_proxy.py" "$home"
     ln -s "$VENV/lib" "$home/lib"
     for each in "$home"/*.data/scripts/*; do write_emulated "$home/bin/${each##*/}" "$each"; done
-    write_emulated "$home/bin/serve" "$ARM/root/usr/bin/python3" -E -S "$home/installed_proxy.py"
+    write_emulated "$home/bin/serve" "$ARM_PYTHON/bin/python3" -E -S "$home/installed_proxy.py"
     chmod -R a+rX "$home"
     as_tester env FLIGHTMODE_SERVE="$home/bin/serve" CARGO_TARGET_DIR="$home" "$home/bin/python" -m pytest "$@"
 }
