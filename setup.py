@@ -1,6 +1,6 @@
 """The part of the build that depends on the machine.  pyproject.toml has the rest.
 
-On Linux with cargo, the wheel gets the proxy as its extension module, and the fence as a program of
+On Linux with a current Rust, the wheel gets the proxy as its extension module, and the fence as a program of
 its own.  Elsewhere it gets neither, which is enough for the operator's commands.  Every wheel holds
 the Rust sources, so that `flightmode provision` can have a host compile them.
 """
@@ -18,9 +18,10 @@ from setuptools_rust import RustBin, RustExtension, build_rust
 ROOT = Path(__file__).parent
 VERSIONS = runpy.run_path(str(ROOT / "flightmode" / "version.py"))
 VERSION = VERSIONS["version_from_source"](ROOT)
+LOCAL_RUST = runpy.run_path(str(ROOT / "flightmode" / "provision" / "release" / "local_rust.py"))
 FAILED = """
-Flightmode's proxy and fence did not compile: cargo's message is above. They need a C compiler and
-Rust 1.100 or newer. To manage servers from this machine, you need neither of them here:
+Flightmode's proxy and fence did not compile: cargo's message is above. They need a C compiler
+beside Rust. To manage servers from this machine, you need neither of them here:
 put FLIGHTMODE_RUST=no in front of the install command, and a server compiles them later.
 """
 
@@ -59,16 +60,18 @@ def compiled() -> list[RustExtension]:
     wanted = os.environ.get("FLIGHTMODE_RUST", "")
     if wanted not in ("", "no"):
         sys.exit(f"FLIGHTMODE_RUST is {wanted!r}: set it to `no`, or leave it unset")
-    if wanted == "no" or sys.platform != "linux" or shutil.which("cargo") is None:
+    if wanted == "no" or sys.platform != "linux" or not LOCAL_RUST["has_current_rust"](ROOT):
         return []
     # Each entry is a run of cargo, and each choice of packages has its own features, for which cargo would
     # compile the dependencies again.  So the first run compiles everything, and the others find it done.
     environment = {**os.environ, "PYO3_BUILD_EXTENSION_MODULE": "1"}
-    options = {"debug": False, "args": ["--locked", "--workspace"], "env": environment}
+    # The version is judged above.  `./dev wheel` names an older compiler for ARM in RUSTC.
+    arguments = ["--locked", "--ignore-rust-version"]
+    options = {"debug": False, "args": [*arguments, "--workspace"], "env": environment}
     return [
         RustBin("flightmode-fence", "rust/fence/Cargo.toml", **options),
         RustBin("flightmode-wal", "rust/wal/Cargo.toml", **options),
-        RustExtension("flightmode._native", "rust/py/Cargo.toml", debug=False, args=["--locked"]),
+        RustExtension("flightmode._native", "rust/py/Cargo.toml", debug=False, args=arguments),
     ]
 
 

@@ -12,7 +12,7 @@ from hosts.image import CACHE, chroot, image_with_packages, made_once
 
 _OF_THE_PROVIDER = (
     "linux-image-cloud-amd64 initramfs-tools zstd udev kmod e2fsprogs cloud-init netplan.io "
-    "libpam-systemd sudo ufw apparmor unattended-upgrades"
+    "libpam-systemd sudo curl ufw apparmor unattended-upgrades"
 )
 _OF_THE_APPLICATION = "haproxy nginx"
 """`provision` would install these, which takes many minutes under emulation."""

@@ -32,9 +32,9 @@ def require_binaries(verb: str) -> None:
 
         raise ProgramMissing(
             f"`flightmode {verb}` needs the compiled proxy and fence, and Flightmode was installed "
-            "here without Rust. `flightmode provision` puts both on your servers. To run them on "
-            "this machine, install gcc and Rust 1.85 or newer (Debian 12: cargo-web; Debian 13: "
-            "cargo), and then install Flightmode again from its source",
+            "here without a current Rust. `flightmode provision` puts both on your servers. To run them on "
+            "this machine, install gcc and Rust 1.100 or newer (with rustup: `rustup update stable`), "
+            "and then install Flightmode again from its source",
             hint=reinstall_command(distribution("flightmode").read_text("direct_url.json")),
         )
 

@@ -80,14 +80,27 @@ def test_each_install_holds_all_that_hosts_get_from_the_checkout(me: Operator, w
     assert "Tag: py3-none-any" in str(about.read_text("WHEEL"))
 
 
+def path_with_failing_rust(me: Operator, version: str) -> str:
+    """Return a PATH whose Rust can only tell its version."""
+    programs = me.home / f"rust-{version}"
+    programs.mkdir()
+    for name in ("cargo", "rustc"):
+        script = f'#!/bin/sh\ncase $1 in -V|--version) echo "{name} {version}" ;; *) exit 101 ;; esac\n'
+        (programs / name).write_text(script)
+        (programs / name).chmod(0o755)
+    return f"{programs}:{me.environment['PATH']}"
+
+
+@pytest.mark.slow
+def test_a_rust_that_is_too_old_is_not_used(me: Operator) -> None:
+    done = me.installs("./git", "old cargo", PATH=path_with_failing_rust(me, "1.85.0"))
+    assert done.returncode == 0, done.stderr
+    assert "Tag: py3-none-any" in (me.home / f"old cargo/flightmode-{me.version}.dist-info/WHEEL").read_text()
+
+
 @pytest.mark.slow
 def test_a_cargo_that_fails_fails_the_install_and_the_way_out_works(me: Operator) -> None:
-    broken = me.home / "broken"
-    broken.mkdir()
-    for name in ("cargo", "rustc"):
-        (broken / name).write_text("#!/bin/sh\necho 'error: too old' >&2\nexit 101\n")
-        (broken / name).chmod(0o755)
-    path = f"{broken}:{me.environment['PATH']}"
+    path = path_with_failing_rust(me, "1.999.0")
     failed = me.installs("./git", "with cargo", PATH=path)
     assert failed.returncode != 0
     assert "put FLIGHTMODE_RUST=no in front" in failed.stderr

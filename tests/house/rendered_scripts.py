@@ -154,7 +154,7 @@ def _render_adoption() -> Iterator[str]:
 def _render_release() -> Iterator[str]:
     builder = compile_on_host.BuildHost("ams", HostPlatform("12", "x86_64"), 2, 400, 0, 10_000)
     yield compile_on_host.LOOK
-    yield compile_on_host._render_build_script(builder, "release")
+    yield compile_on_host._render_build_script(builder, "release", "https://example.org/rust")
     yield compile_on_host._start_build_command(builder, "/var/cache/build", "build.service")
     host = Mock(run=AsyncMock(return_value=RemoteCommandResult(0, "", "")))
     asyncio.run(compile_on_host._wait_for_build(builder, host, "/var/cache/build", "build.service", print))

@@ -20,10 +20,6 @@ class DistroRelease:
     python: str
     glibc: int
     """The minor version: 36 is glibc 2.36."""
-    rust: tuple[str, ...] = ("cargo", "rustc")
-    """The packages with Rust 1.85 or newer."""
-    rust_suffix: str = ""
-    """What follows `cargo` and `rustc` in the names of their programs."""
 
     def __str__(self) -> str:
         return f"{self.distribution.capitalize()} {self.version}"
@@ -32,9 +28,9 @@ class DistroRelease:
 SYSTEMS: Final = {
     each.version: each
     for each in (
-        DistroRelease("debian", "12", 15, "2.45", "3.11", 36, ("cargo-web", "rustc-web")),
+        DistroRelease("debian", "12", 15, "2.45", "3.11", 36),
         DistroRelease("debian", "13", 17, "2.55.1", "3.13", 41),
-        DistroRelease("ubuntu", "24.04", 16, "2.50", "3.12", 39, ("cargo-1.85", "rustc-1.85"), "-1.85"),
+        DistroRelease("ubuntu", "24.04", 16, "2.50", "3.12", 39),
         DistroRelease("ubuntu", "26.04", 18, "2.58.0", "3.14", 43),
     )
 }

@@ -2,13 +2,13 @@
 
 import os
 import platform
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 from flightmode.errors import RequestWrong, StepFailed
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform
+from flightmode.provision.release.local_rust import has_current_rust
 from flightmode.provision.release.read_installed_source import Files, read_cargo_workspace
 
 PROFILE = "SETUPTOOLS_RUST_CARGO_PROFILE"
@@ -37,13 +37,13 @@ def cargo_output_dir(profile: str) -> str:
     return _OUTPUT[profile]
 
 
-def can_compile_locally_for(kind: HostPlatform) -> bool:
-    """Whether this machine has cargo, and such a host could run what it compiles."""
+def can_compile_locally_for(kind: HostPlatform, checkout: Path) -> bool:
+    """Whether this machine's Rust is new enough, and such a host could run what it compiles."""
     if sys.platform != "linux" or os.environ.get("FLIGHTMODE_RUST") == "no":
         return False
     library, number = platform.libc_ver()
     is_old_enough = library == "glibc" and int(number.split(".")[1]) <= kind.glibc_version
-    return is_old_enough and platform.machine() == kind.machine and bool(shutil.which("cargo"))
+    return is_old_enough and platform.machine() == kind.machine and has_current_rust(checkout)
 
 
 def compile_locally(checkout: Path, sources: Files, profile: str) -> Binaries:

@@ -1,4 +1,4 @@
-"""Has one host compile Flightmode's Rust, with its distribution's Rust.
+"""Has one host compile Flightmode's Rust, with a pinned toolchain.
 
 The host may serve clients meanwhile.  So cargo runs in a systemd unit with the lowest priority and
 a memory limit, and the kernel kills it first if memory runs out.  The unit outlives a lost SSH
@@ -7,6 +7,8 @@ connection, and the next run finds it.
 Crates run their own code while they are compiled.  So cargo runs as a user that ends with the unit,
 and can write only to its own two directories.  Root reads the result after that.
 It follows no link there.
+
+The unit downloads the toolchain, and removes it however the build ends.  After a power cut, the boot removes it.
 """
 
 import asyncio
@@ -21,14 +23,21 @@ from pathlib import PurePosixPath
 
 from flightmode.errors import HostUnfit, StepFailed
 from flightmode.model.hosts.build_swap_file import SWAP_FILE, SWAP_MB
-from flightmode.model.hosts.durable_shell import render_open_cache
+from flightmode.model.hosts.durable_shell import render_durable_write, render_open_cache
 from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import UPDATE, locked_apt_command
 from flightmode.provision.commands.throwaway_user import render_systemd_run
-from flightmode.provision.packages.supported_distros import NAMED, SYSTEMS
+from flightmode.provision.packages.supported_distros import NAMED
 from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform, tar
 from flightmode.provision.release.build_swap import render_lend_swap
 from flightmode.provision.release.cargo import cargo_argv, cargo_output_dir
+from flightmode.provision.release.rust_toolchain import (
+    DOWNLOAD_FAILED,
+    HASH_DIFFERS,
+    MIRROR,
+    TOOLCHAIN,
+    render_fetch_toolchain,
+)
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost
 
@@ -43,7 +52,7 @@ The unit then gets 150 MB.  The whole build fits into that and the swap file: it
 _SPARED_MB = 50
 """The part of the free memory that the compiler leaves to the host's other work."""
 DISK_MB = 2048
-"""For the compiler's packages and its output."""
+"""For gcc, the toolchain, the crates and the output."""
 REPORT_EVERY_S = 10.0
 _POLL_S = 1.0
 _APT_WITHIN_S = 1800.0
@@ -51,9 +60,10 @@ _BUILD_WITHIN_S = 3 * 3600
 _TAIL = 1500
 _INSIDE = "/tmp/build"
 """Where the unit sees its build's directory.  Only root can enter `BUILDS`."""
-_ENDED = "cargo's status: "
-_SAVE_MEMORY = "export MALLOC_ARENA_MAX=1 MALLOC_MMAP_THRESHOLD_=131072 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
-"""glibc then reuses or returns what is freed (mallopt(3)), and the optimizer holds only a part of a crate at a time."""
+_AT_BOOT = "/etc/tmpfiles.d/flightmode-build.conf"
+_ENDED = "the build's status: "
+_SAVE_MEMORY = "export MALLOC_CONF=narenas:1,dirty_decay_ms:0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
+"""rustc's jemalloc then reuses or returns what is freed, and the optimizer holds only a part of a crate at a time."""
 
 LOOK = render_program(__file__, "build_host_facts.sh", swap_name=PurePosixPath(SWAP_FILE).name)
 """A shell script that prints what `BuildHost` holds, and changes nothing."""
@@ -114,23 +124,21 @@ async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
     return BuildHost(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
 
 
-async def install_compiler(builder: BuildHost, remote: RemoteHost) -> None:
-    """Install the host's own Rust.  It never removes a package for that.  Raises StepFailed."""
-    rust = SYSTEMS[builder.kind.version].rust
-    packages = " ".join((*rust, "gcc", "libc6-dev", "ca-certificates"))
-    install = f"install -q -y --no-install-recommends --no-remove {packages}"
+async def install_build_packages(builder: BuildHost, remote: RemoteHost) -> None:
+    """Install what a build needs beside Rust.  It never removes a package for that.  Raises StepFailed."""
+    install = "install -q -y --no-install-recommends --no-remove gcc libc6-dev curl ca-certificates"
     await _run_or_fail(builder, remote, locked_apt_command(UPDATE, install), within_s=_APT_WITHIN_S)
 
 
 async def compile_on_host(
-    builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease, tell: Callable[[str], None]
+    builder: BuildHost, remote: RemoteHost, release: FlightmodeRelease, rust_server: str, tell: Callable[[str], None]
 ) -> Binaries:
     """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
 
-    After a failure the directory stays, so that the next run continues where cargo stopped, until a boot.
+    After a failure the output stays, so that the next run continues where cargo stopped, until a boot.
     """
     home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
-    script = {"build.sh": _render_build_script(builder, release.profile).encode()}
+    script = {"build.sh": _render_build_script(builder, release.profile, rust_server).encode()}
     sources = tar({**release.source.rust_files, **script})
     await _run_or_fail(builder, remote, _start_build_command(builder, home, unit), stdin=sources)
     status, log = await _wait_for_build(builder, remote, home, unit, tell)
@@ -151,17 +159,17 @@ async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: Fli
     """Remove this build's directory, and those of builds that failed days ago."""
     old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
     last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
-    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id}* && {old} && {last}")
+    rule = f"if [ ! -e {BUILDS} ]; then rm -f {_AT_BOOT}; fi"
+    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id}* && {old} && {last} && {rule}")
 
 
-def _render_build_script(builder: BuildHost, profile: str) -> str:
-    system, jobs = SYSTEMS[builder.kind.version], builder.max_parallel_jobs
-    cargo, *arguments = cargo_argv(profile)
+def _render_build_script(builder: BuildHost, profile: str, rust_server: str) -> str:
     return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
 export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
 {_SAVE_MEMORY if builder.memory_mb < JOB_MB else ""}
-export RUSTC=/usr/bin/rustc{system.rust_suffix}
-/usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} &&
+export RUSTC="$PWD/{TOOLCHAIN}/bin/rustc"
+{render_fetch_toolchain(rust_server, builder.kind.machine)} &&
+    {TOOLCHAIN}/bin/{shlex.join(cargo_argv(profile))} --jobs {builder.max_parallel_jobs} &&
     cp {" ".join(f"{cargo_output_dir(profile)}/{name}" for name in OUTPUTS)} target/
 printf "\\n{_ENDED}%s\\n" $?
 """
@@ -180,13 +188,16 @@ def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
         f"RuntimeMaxSec={_BUILD_WITHIN_S}",
         f"BindPaths={home}:{_INSIDE}",
         f"WorkingDirectory={_INSIDE}",
+        f"ExecStopPost=/bin/rm -rf {TOOLCHAIN}",
     )
+    print_rules = f"printf 'R! %s\\n' '{BUILDS}/*/{TOOLCHAIN}' {_AT_BOOT}"
     return render_program(
         __file__,
         "start_build.sh",
         is_running=_render_is_running(unit),
         builds=BUILDS,
         open_cache=render_open_cache(home),
+        write_removal_at_boot=render_durable_write(print_rules, _AT_BOOT),
         home=home,
         outputs=" ".join(f"target/{name}" for name in OUTPUTS),
         lend_swap=render_lend_swap() if builder.lacks_swap else "",
@@ -203,7 +214,7 @@ def _render_is_running(unit: str) -> str:
 async def _wait_for_build(
     builder: BuildHost, remote: RemoteHost, home: str, unit: str, tell: Callable[[str], None]
 ) -> tuple[str, str]:
-    """Wait until the unit has ended.  Return cargo's exit status, if any, and its last output."""
+    """Wait until the unit has ended.  Return the build's exit status, if any, and its last output."""
     ask = f"""if {_render_is_running(unit)}; then echo running; else echo ended; fi
 tail -c 20000 {home}/log 2>/dev/null || true"""
     began_s, due_s = time.monotonic(), 0.0
@@ -221,16 +232,20 @@ tail -c 20000 {home}/log 2>/dev/null || true"""
 
 def _parse_cargo_progress(log: str) -> str:
     counts = re.findall(r"Building \[.*?\] (\d+)/(\d+)", log)
-    return f"{' of '.join(counts[-1])} parts are compiled" if counts else "downloading Rust crates"
+    return f"{' of '.join(counts[-1])} parts are compiled" if counts else "downloading Rust and the crates"
 
 
 def _describe_build_failure(builder: BuildHost, status: str, log: str, home: str) -> str:
     if not status:
-        why = "the build ended without a status, as after a reboot or at its time limit"
+        why = "the build ended without a status, as after a stop, a reboot or its time limit"
+    elif status == str(DOWNLOAD_FAILED):
+        why = f"it could not download Rust: let it reach the address below, or name a mirror in {MIRROR}"
+    elif status == str(HASH_DIFFERS):
+        why = f"a download of Rust does not have the pinned SHA-256, so it did not run: name another mirror in {MIRROR}"
     elif "SIGKILL" in log or status == "137":
         why = "the compiler was killed, probably for lack of memory: add swap, or free some memory"
     else:
-        why = f"cargo ended with status {status}"
+        why = f"the build ended with status {status}"
     lines = (line.rstrip() for line in log.splitlines())
     said = "\n".join(line for line in lines if line and not re.match(r"\s*\w+ \[[=> ]*\]", line))
     return (

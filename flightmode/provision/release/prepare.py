@@ -16,10 +16,11 @@ from flightmode.provision.release.compile_on_host import (
     BuildHost,
     compile_on_host,
     inspect_build_host,
-    install_compiler,
+    install_build_packages,
     remove_build_dirs,
 )
 from flightmode.provision.release.published_wheel import fetch_binaries, locate_wheel
+from flightmode.provision.release.rust_toolchain import chosen_server
 from flightmode.provision.release.wheels import OPERATOR, READY, FlightmodeRelease, may_compile_for
 from flightmode.remote.port import RemoteHost
 
@@ -36,7 +37,7 @@ async def prepare_release_wheels(
     """Pack the wheels for `receivers`.  What is not installed, cached or published is compiled first.
 
     `roles` has them, and the other hosts that could compile.  Raises HostUnfit, HostUnreachable,
-    StepFailed, WheelRefused.
+    RequestWrong, StepFailed, WheelRefused.
     """
     hosts = await _inspect_build_hosts(receivers, remotes)
     # What a database node compiles serves every role.  What an older glibc compiles also runs on a
@@ -113,7 +114,7 @@ async def _take_published_wheel(release: FlightmodeRelease, kind: HostPlatform, 
 
 async def _compile_in_checkout(release: FlightmodeRelease, kind: HostPlatform, say: Say) -> None:
     checkout, sources = release.source.checkout, release.source.rust_files
-    if checkout is None or not can_compile_locally_for(kind):
+    if checkout is None or not can_compile_locally_for(kind, checkout):
         return
     with _report_step(
         ProvisionProgress("here", 1, 1, f"compile Flightmode for {kind}", ended=False, compiles=True), say
@@ -126,13 +127,14 @@ async def _compile_on_builder(
     builder: BuildHost, role: HostRole, remote: RemoteHost, release: FlightmodeRelease, say: Say
 ) -> None:
     why = f"nothing is compiled for {builder.kind} yet: this takes some minutes, once"
-    title = "install the Rust compiler"
+    rust_server = chosen_server()
+    title = "install the C compiler"
     with _report_step(ProvisionProgress(builder.name, 1, 2, title, ended=False, said=why, debian=True), say):
-        await install_compiler(builder, remote)
+        await install_build_packages(builder, remote)
     step = ProvisionProgress(builder.name, 2, 2, f"compile Flightmode for {builder.kind}", ended=False, compiles=True)
     with _report_step(step, say):
         binaries = await compile_on_host(
-            builder, remote, release, lambda words: say(replace(step, title=f"compiling, {words}"))
+            builder, remote, release, rust_server, lambda words: say(replace(step, title=f"compiling, {words}"))
         )
         release.cache_binaries(binaries, builder.kind, role)
         await remove_build_dirs(builder, remote, release)

@@ -4,6 +4,8 @@ if @is_running@; then exec cat >/dev/null; fi
 umask 022
 install -d -m 700 @builds@
 @open_cache@
+mkdir -p /etc/tmpfiles.d
+@write_removal_at_boot@
 mkdir -p @home@/target @home@/cargo
 cd @home@
 tar -x --warning=no-timestamp

@@ -2,16 +2,18 @@
 
 import asyncio
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import pytest
 
 from flightmode.provision.desired.desired_state import HostRole
+from flightmode.provision.release import rust_toolchain
 from flightmode.provision.release.compile_on_host import BUILDS, JOB_MB, LOOK
 from flightmode.provision.release.prepare import Say, prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteCommandResult
+from hosts.rust_mirror import pack_cargo_script, serve_rust
 from tests.unit.provision.release.parts import binaries
 
 PROGRAMS = {
@@ -26,10 +28,11 @@ PROGRAMS = {
 touch "$HERE/active"
 printf '%s\\n' "$@" > "$HERE/unit"
 while [ "$1" != /bin/sh ]; do shift; done
-(sed "s|/usr/bin/cargo|cargo|" "$2" | sh >>log 2>&1; rm "$HERE/active") \\
+(sh "$2" >>log 2>&1; sed -n 's/^--property=ExecStopPost=//p' "$HERE/unit" | sh; rm "$HERE/active") \\
     </dev/null >/dev/null 2>&1 &""",
-    "cargo": """echo "$*" >> "$HERE/cargo"
-echo "$MALLOC_ARENA_MAX" > "$HERE/arenas"
+    "cargo": """[ "$1" != --version ] || exec cat "$HERE/version"
+echo "$*" >> "$HERE/cargo"
+echo "$MALLOC_CONF" > "$HERE/malloc"
 cat Cargo.toml >/dev/null || exit 1
 printf '    Building [===>    ] 7/120: ring\\r'
 timeout 60 sh -c 'while [ -e "$HERE/hold" ]; do sleep 0.02; done'
@@ -41,6 +44,17 @@ mkdir -p target/release && cp "$HERE"/made/* target/release""",
 @pytest.fixture(autouse=True)
 def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flightmode.provision.release.compile_on_host._POLL_S", 0.05)
+
+
+@pytest.fixture(autouse=True)
+def rust_mirror(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The directory of a mirror, whose cargo runs that of `PROGRAMS`."""
+    mirror_dir = tmp_path_factory.mktemp("mirror")
+    pack_cargo_script(mirror_dir, '#!/bin/sh\nexec cargo "$@"\n')
+    monkeypatch.setattr(rust_toolchain, "PINS", mirror_dir / rust_toolchain.PINS.name)
+    with serve_rust(mirror_dir) as url:
+        monkeypatch.setenv(rust_toolchain.MIRROR, url)
+        yield mirror_dir
 
 
 class Host:
@@ -63,6 +77,9 @@ class Host:
         log = self.cluster_dir / program
         return log.read_text().splitlines() if log.exists() else []
 
+    def has_toolchain(self) -> bool:
+        return any(self.cluster_dir.glob(f"builds/*/{rust_toolchain.TOOLCHAIN}"))
+
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
         self.ran.append(command)
         if command == LOOK:
@@ -71,6 +88,7 @@ class Host:
         for directory in ("/etc/tmpfiles.d", "/sys/fs/cgroup"):
             local = local.replace(directory, f"{self.cluster_dir}/{Path(directory).name}")
         assert "/opt/" not in local
+        assert b"rust-lang.org" not in (stdin or b"")
         environment = {"PATH": f"{self.cluster_dir}/bin:{os.environ['PATH']}", "HERE": str(self.cluster_dir)}
         pipe = asyncio.subprocess.PIPE
         shell = await asyncio.create_subprocess_shell(local, pipe, pipe, pipe, env=environment)

@@ -1,5 +1,6 @@
 """A build on a host.  A real shell runs the commands; apt, systemd and cargo are scripts."""
 
+import gzip
 import os
 from contextlib import nullcontext
 from dataclasses import replace
@@ -7,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
+from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong, StepFailed
 from flightmode.model.hosts.durable_shell import render_flushed
 from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
@@ -16,12 +17,12 @@ from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.cargo import compile_locally
 from flightmode.provision.release.compile_on_host import JOB_MB, LEAST_MB, LOOK, BuildHost, inspect_build_host
 from flightmode.provision.release.prepare import choose_builder
-from flightmode.provision.release.read_installed_source import RUST
+from flightmode.provision.release.read_installed_source import RUST, ReleaseSource
 from flightmode.provision.release.wheels import release_from_source
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, source
-from tests.unit.provision.release.prepare_setup import ROLES, Host, name_roles, poll_often, prepare_all
+from tests.unit.provision.release.prepare_setup import ROLES, Host, name_roles, poll_often, prepare_all, rust_mirror
 
-__all__ = ["poll_often"]
+__all__ = ["poll_often", "rust_mirror"]
 
 
 async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
@@ -39,8 +40,8 @@ async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
         assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1, 0, 1]
         assert release.binaries_for(ARM, HostRole.DATABASE) == binaries(183)
     assert hosts["ams"].calls("cargo")[0].endswith("--jobs 2")
-    assert "--no-remove cargo-web rustc-web gcc" in hosts["ams"].calls("apt")[-1]
-    assert "--no-remove cargo rustc gcc" in hosts["arm"].calls("apt")[-1]
+    assert hosts["ams"].calls("apt")[-1].endswith("--no-remove gcc libc6-dev curl ca-certificates")
+    assert list((tmp_path / "ams" / "tmpfiles.d").iterdir()) == []
     assert not (tmp_path / "ams" / "builds").exists()
     assert "--locked" in hosts["ams"].calls("cargo")[0]
     assert "--property=DynamicUser=yes" in hosts["ams"].calls("unit")
@@ -59,13 +60,13 @@ async def test_a_running_node_of_1_gb_compiles_only_with_a_swap_file(tmp_path: P
     assert mode == "600"
     assert f"swapoff {host.cluster_dir}/builds.swap" in removal
     assert ("--property=MemoryMax=300M" in host.calls("unit")) == can_swap
-    assert (host.calls("arenas") == ["1"]) == can_swap
+    assert (host.calls("malloc") == ["narenas:1,dirty_decay_ms:0"]) == can_swap
 
 
 @pytest.mark.parametrize(
     ("error", "why"),
     [
-        ("error[E0308]: mismatched types", "cargo ended with status 101"),
+        ("error[E0308]: mismatched types", "the build ended with status 101"),
         ("rustc (signal: 9, SIGKILL: kill)", "probably for lack of memory"),
     ],
 )
@@ -80,10 +81,42 @@ async def test_a_failed_build_says_why_and_no_step_begins(tmp_path: Path, error:
             release_from_source(source()),
             print,
         )
-    assert failed.value.message.endswith(f"there:\n{error}")
+    assert failed.value.message.endswith(f"cargo.tar.gz\n{error}")
+    assert not hosts["ams"].has_toolchain()
     assert set(hosts["fra"].ran) == {LOOK}
     assert "echo first" not in hosts["ams"].ran
     assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
+
+
+@pytest.mark.parametrize(
+    ("is_missing", "why"),
+    [(True, "could not download Rust.*FLIGHTMODE_RUST_MIRROR.*404"), (False, "does not have the pinned SHA-256")],
+)
+async def test_only_the_pinned_toolchain_runs(tmp_path: Path, rust_mirror: Path, is_missing: bool, why: str) -> None:
+    host = Host(tmp_path / "ams")
+    archive = rust_mirror / "cargo.tar.gz"
+    # An empty gzip member at the end changes only the hash.
+    archive.write_bytes(archive.read_bytes() + gzip.compress(b""))
+    if is_missing:
+        archive.unlink()
+    with pytest.raises(StepFailed, match=f"(?s){why}"):
+        await prepare_all(release_from_source(source()), {"ams": host}, print)
+    assert host.calls("cargo") == []
+    assert not host.has_toolchain()
+
+
+@pytest.mark.parametrize(
+    "mirror", ["127.0.0.1", "file:///rust", "http://me:secret@127.0.0.1", "http://127.0.0.1/?secret"]
+)
+async def test_a_wrong_mirror_is_refused_before_any_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mirror: str
+) -> None:
+    host = Host(tmp_path / "ams")
+    monkeypatch.setenv("FLIGHTMODE_RUST_MIRROR", mirror)
+    with pytest.raises(RequestWrong, match="FLIGHTMODE_RUST_MIRROR must be a URL") as refused:
+        await prepare_all(release_from_source(source()), {"ams": host}, print)
+    assert "secret" not in refused.value.message
+    assert set(host.ran) == {LOOK}
 
 
 async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
@@ -98,10 +131,12 @@ async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
 
     def lets_it_end(step: ProvisionProgress) -> None:
         if step.title.endswith("7 of 120 parts are compiled"):
+            assert host.has_toolchain()
             hold.unlink()
 
     with pytest.raises(HostUnreachable):
         await prepare_all(release_from_source(source()), {"ams": host}, loses_the_link)
+    assert f"R! {tmp_path}/ams/builds/*/cargo/toolchain" in host.calls("tmpfiles.d/flightmode-build.conf")
     await prepare_all(release_from_source(source()), {"ams": host}, lets_it_end)
     assert not hold.exists()
     assert len(host.calls("cargo")) == 1
@@ -114,19 +149,36 @@ async def test_nothing_is_compiled_for_a_host_that_has_the_release(tmp_path: Pat
     assert host.ran == [render_flushed("echo first")]
 
 
+def make_checkout(here: Host, monkeypatch: pytest.MonkeyPatch, cargo_version: str) -> ReleaseSource:
+    """Make `here` this machine, with a checkout that needs Rust 1.100."""
+    (here.cluster_dir / "version").write_text(cargo_version)
+    monkeypatch.setenv("PATH", f"{here.cluster_dir}/bin:{os.environ['PATH']}")
+    monkeypatch.setenv("HERE", str(here.cluster_dir))
+    monkeypatch.setattr("platform.libc_ver", lambda: ("glibc", "2.36"))
+    mine = replace(source(), checkout=here.cluster_dir)
+    for name, content in {"Cargo.toml": b'workspace.package.rust-version = "1.100"', "Cargo.lock": b""}.items():
+        (here.cluster_dir / name).write_bytes(content)
+        mine = replace(mine, package={**mine.package, f"{RUST}{name}": content})
+    return mine
+
+
+@pytest.mark.parametrize("cargo_version", ["cargo 1.99.1 (1a2b3c4d5 2026-10-01)", ""])
+async def test_a_host_compiles_for_a_checkout_whose_rust_is_too_old(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cargo_version: str
+) -> None:
+    machine = os.uname().machine
+    here, host = Host(tmp_path / "here", machine), Host(tmp_path / "ams", machine, "13")
+    await prepare_all(release_from_source(make_checkout(here, monkeypatch, cargo_version)), {"ams": host}, print)
+    assert (len(here.calls("cargo")), len(host.calls("cargo"))) == (0, 1)
+
+
 @pytest.mark.parametrize("fails", [False, True])
 async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_on_to_a_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
     machine = os.uname().machine
     here, host = Host(tmp_path / "here", machine), Host(tmp_path / "ams", machine, "13")
-    monkeypatch.setenv("PATH", f"{here.cluster_dir}/bin:{os.environ['PATH']}")
-    monkeypatch.setenv("HERE", str(here.cluster_dir))
-    monkeypatch.setattr("platform.libc_ver", lambda: ("glibc", "2.36"))
-    mine = replace(source(), checkout=here.cluster_dir)
-    for name in ("Cargo.toml", "Cargo.lock"):
-        (here.cluster_dir / name).touch()
-        mine = replace(mine, package={**mine.package, f"{RUST}{name}": b""})
+    mine = make_checkout(here, monkeypatch, "cargo 1.100.0 (1a2b3c4d5 2026-11-01)")
     if fails:
         (here.cluster_dir / "error").write_text("error: mismatched types")
     with pytest.raises(StepFailed, match="mismatched types") if fails else nullcontext():
@@ -242,12 +294,7 @@ async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> No
         await prepare_all(release_from_source(source()), {"ams": host}, print)
 
 
-async def test_ubuntu_compiles_with_its_newer_rust_for_hosts_with_a_newer_glibc(
-    tmp_path: Path,
-) -> None:
+async def test_the_host_with_the_oldest_glibc_compiles_for_all(tmp_path: Path) -> None:
     hosts = {name: Host(tmp_path / name, debian=name) for name in ("13", "26.04", "24.04")}
-    programs = tmp_path / "24.04" / "bin"
-    (programs / "cargo").rename(programs / "cargo-1.85")
     await prepare_all(release_from_source(source()), hosts, lambda _: None)
     assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 0, 1]
-    assert "--no-remove cargo-1.85 rustc-1.85 gcc" in hosts["24.04"].calls("apt")[-1]

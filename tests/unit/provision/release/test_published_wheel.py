@@ -27,7 +27,7 @@ from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, pack_w
 from flightmode.provision.release.wheels import release_from_source
 from requirements.pin_binaries import pin_binaries
 from tests.unit.provision.release.parts import ARM, INTEL, binaries, source
-from tests.unit.provision.release.prepare_setup import Host, poll_often, prepare_all  # noqa: F401
+from tests.unit.provision.release.prepare_setup import Host, poll_often, prepare_all, rust_mirror  # noqa: F401
 
 VERSION = source().version
 STEM = f"flightmode-{VERSION}"
