@@ -266,8 +266,3 @@ class Proxy(Section):
         description="Which clients may connect. Without a rule, users with a password may connect "
         "from this machine, and over TLS from other machines.",
     )
-
-    def has_replay_key(self) -> bool:
-        """Whether the file has the key `replay` anywhere.  Version 0.1.0 refuses it."""
-        tables = (self, *self.databases.values(), *self.users.values())
-        return any("replay" in each.model_fields_set for each in tables)

@@ -1,7 +1,7 @@
 """Follows the few settings of [app] that services take from this machine's flightmode.toml while they run.
 
-`provision` restarts no agent for them (`provision/checks/edits_without_restart.py`).  So a new one needs a
-new `Ability`.
+`provision` restarts no agent for them (`provision/checks/edits_without_restart.py`).  So a new one must
+still restart the agent of a release that does not follow it.
 """
 
 from dataclasses import dataclass

@@ -13,7 +13,6 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
-from flightmode.operations.rollout.hooks import check_restart
 from flightmode.operations.rollout.revoke_departed_apps import refuse_blank_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate, find_primary
 from flightmode.provision import apt_upgrade
@@ -90,11 +89,7 @@ def prepare_os_upgrade(
         ages = await asyncio.gather(*(apt_upgrade.inspect_outdated(remotes[h.name], h) for h in hosts))
         found = list(zip(hosts, ages, strict=True))
         last.update({host.name: age for host, age in found})
-        plans = [apt_upgrade.plan_os_upgrade(cluster_dir.config, host, age) for host, age in found]
-        for host, plan in zip(hosts, plans, strict=True):
-            if plan.steps:
-                await check_restart(host, remotes[host.name])
-        return plans
+        return [apt_upgrade.plan_os_upgrade(cluster_dir.config, host, age) for host, age in found]
 
     again = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
     rolling = RollingUpdate(

@@ -53,7 +53,7 @@ class HostHooks:
     """Renders the part's lines of the facts script."""
     parse_facts: Callable[[HostFacts, str], HostFacts] = lambda facts, _answer: facts
     """Adds what these lines have printed."""
-    list_obstacles: Callable[[Config, DesiredHost, HostFacts, str], Iterable[str]] = lambda *_: ()
+    list_obstacles: Callable[[Config, DesiredHost, HostFacts], Iterable[str]] = lambda *_: ()
     """Says why the host can't have the part with this release.  Each sentence continues after the host's name."""
     adapt_state: Callable[[Config, DesiredHost, HostFacts, str], DesiredHost] = lambda _c, host, _facts, _r: host
     """Adapts the desired state to the facts and to the release."""

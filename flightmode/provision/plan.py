@@ -15,7 +15,6 @@ from flightmode.model.cluster.etcd_start import GUARD_DIR
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.web.entry_controller_settings import CONTROLLER
 from flightmode.model.web.entry_controller_settings import USER as ENTRY_USER
-from flightmode.older_releases.refused_settings import list_unknown_settings
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision.adopt.adopt_cutover_script import cutover_steps, start_guard_step
 from flightmode.provision.adopt.adopt_obstacles import find_cluster_to_adopt
@@ -26,6 +25,7 @@ from flightmode.provision.checks.host_prerequisite_checks import (
     list_host_problems,
     list_units_to_mask,
 )
+from flightmode.provision.checks.newer_settings import list_unknown_settings
 from flightmode.provision.checks.postgres_package_check import find_uncertain_packages
 from flightmode.provision.checks.postgres_settings_check import (
     dry_run_command,
@@ -101,8 +101,8 @@ def plan_host_steps(
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present)
     if unfit:
         return HostPlan(wanted.name, unfit, ())
-    cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts, release))
-    wanted = adapt_wal_units(config, wanted, facts, release)
+    cautions = (*list_wal_cautions(config, wanted, facts), *list_secret_cautions(wanted, facts))
+    wanted = adapt_wal_units(config, wanted, facts)
     wanted = spare_services(add_file_copies(wanted, present), facts)
     wanted, parts = nat.adapt_to_nat(wanted) if facts.behind_nat else wanted, load_host_hooks()
     for part in parts:
@@ -124,7 +124,7 @@ def plan_host_steps(
         *_plan_kernel_settings(wanted, facts),
         *_plan_release_install(facts, release),
         *late,
-        *_plan_file_removals(wanted, facts, release),
+        *_plan_file_removals(wanted, facts),
         *(step for part in reversed(parts) for step in part.plan_removal(wanted, facts)),
         *ufw_and_firewalld.plan_ufw_rules(wanted, facts.front),
         *_plan_systemd_units(config, wanted, facts, release),
@@ -142,8 +142,8 @@ def _list_obstacles(
     config: Config, wanted: DesiredHost, facts: HostFacts, release: str, now_s: float, present: Present
 ) -> tuple[str, ...]:
     unfit = list_host_problems(config, wanted, facts, now_s)
-    unfit += list_unknown_settings(config, facts.find_lasting_lacks(release))
-    unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts, release))
+    unfit += list_unknown_settings(config, release)
+    unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts))
     unfit += (*list_missing_files(wanted, present), *wanted.conflicts)
     unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
@@ -255,15 +255,15 @@ def _plan_file_writes(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionSt
 def _needs_new_release(step: ProvisionStep, facts: HostFacts, release: str) -> bool:
     """Whether the step writes a file that the host's older release must never start with.
 
-    That release may refuse a key of flightmode.toml, and may not evict for the cache's server.
+    That release may refuse a key of flightmode.toml, and evicts from the cache by other rules.
     """
     paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 
-def _plan_file_removals(wanted: DesiredHost, facts: HostFacts, release: str) -> list[ProvisionStep]:
+def _plan_file_removals(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     """Remove files only after the release is installed: an older `check` asks for them."""
-    there = list_removed_files(wanted, facts, release)
+    there = list_removed_files(wanted, facts)
     return [ProvisionStep(f"remove {_format_paths(there)}", join(["rm", "-f", *there]))] if there else []
 
 
@@ -429,7 +429,7 @@ def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[s
         names.add(CONTROLLER)
     is_stamped = any(file.stamp for file in wanted.files)
     names |= {name for name in (STEWARD, PROXY) if is_stamped or _is_unit_older_than_file(name, APP_EDITED, facts)}
-    names |= list_units_using_removed(wanted, facts, release)
+    names |= list_units_using_removed(wanted, facts)
     names |= {
         name
         for name in (AGENT, STEWARD, PROXY, CONTROLLER, *WAL_UNITS)

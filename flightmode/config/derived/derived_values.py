@@ -254,10 +254,3 @@ def cache_of(config: Config) -> CacheTopology | None:
         for name, node in config.nodes.items()
     )
     return CacheTopology(tuple(nodes), config.cache.server_port, config.cache.sentinel_port)
-
-
-def list_access_settings(config: Config) -> list[str]:
-    """Return the settings of this file that a release without [api] refuses."""
-    found = ["[api]"] if "api" in config.model_fields_set else []
-    has_cap = "connections_per_client" in config.entry.model_fields_set
-    return [*found, "entry.connections_per_client"] if has_cap else found

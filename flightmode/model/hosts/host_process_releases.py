@@ -9,8 +9,6 @@ RELEASES: Final = "/opt/flightmode"
 """Holds one virtual environment for each release, with that release's own Python in `python/`."""
 CURRENT: Final = f"{RELEASES}/current"
 """A link to the release that is started next."""
-CURRENT_PACKAGE = f"{CURRENT}/lib/python3*/site-packages/flightmode"
-"""A shell pattern for the package of the installed release."""
 AGAIN: Final = ".again"
 """The suffix of a release that was installed again, beside its damaged copy."""
 

@@ -12,7 +12,7 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.create_databases import DatabaseCreator
-from flightmode.operations.rollout.hooks import check_restart, raise_if_unfinished
+from flightmode.operations.rollout.hooks import raise_if_unfinished
 from flightmode.operations.rollout.revoke_departed_apps import revoke_departed_apps
 from flightmode.operations.rollout.rolling_update import RollingUpdate
 from flightmode.pki.revocation import list_certified_apps
@@ -68,11 +68,7 @@ async def apply_settings(
     rolling = config_only_rollout(cluster_dir, wait_s=wait_s, report=report, with_app=True)
     rolling.rollout.despite_findings = despite_findings
     # Have every node's PostgreSQL check the settings before the first node gets them.
-    for plan in await plan_settings(cluster_dir, rolling, report):
-        if any(step.needs_all_nodes for step in plan.steps):
-            host = rolling.desired_host(plan.name)
-            async with connect_to_hosts(cluster_dir, [host]) as remotes:
-                await check_restart(host, remotes[host.name])
+    await plan_settings(cluster_dir, rolling, report)
     databases = DatabaseCreator(cluster_dir, wait_s, report)
     await databases.create_before_rollout()
     steps = await rolling.update_all(primary_last=False)

@@ -12,7 +12,6 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.step import HostPlan
-from flightmode.remote.port import RemoteHost
 
 Drain = AbstractAsyncContextManager[None]
 
@@ -51,8 +50,6 @@ class RolloutHooks:
     """Keep customers away from a machine until `end_drain`.  The second text is the command that continues."""
     drain_leaving: Callable[[ClusterDir, Sequence[str], ClusterAccess, Report], Drain] = lambda *_: nullcontext()
     """Keep customers away from machines that leave the cluster."""
-    check_restart: Callable[[DesiredHost, RemoteHost], Awaitable[object]] = _do_nothing
-    """Raise RequestRefused if the host's release may lose the part's data in a restart."""
     hand_over_node: Callable[[ClusterDir, str, ClusterAccess, Report], Awaitable[object]] = _do_nothing
     """Move the part's data off a node that is being replaced.  The node may be lost."""
     end_drain: Callable[[ClusterDir, str, str, float, Report], Awaitable[object]] = _do_nothing
@@ -93,12 +90,6 @@ def raise_if_unfinished(rollout: Rollout) -> None:
     """Raise a part's error if it has left something, like EntryUnfinished."""
     for part in load_all_hooks(RolloutHooks):
         part.raise_if_unfinished(rollout)
-
-
-async def check_restart(host: DesiredHost, remote: RemoteHost) -> None:
-    """Raise RequestRefused if the host must upgrade first.  A repair doesn't ask, because it can't upgrade."""
-    for part in load_all_hooks(RolloutHooks):
-        await part.check_restart(host, remote)
 
 
 async def end_drains(cluster_dir: ClusterDir, machine: str, *, again: str, wait_s: float, report: Report) -> None:

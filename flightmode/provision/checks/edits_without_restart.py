@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Any, Final, get_args, get_origin
 
 from flightmode.config import Config
-from flightmode.model.hosts.ability import Ability
 from flightmode.provision.desired.desired_state import APP_EDITED, TOML, DesiredFile, DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
 
@@ -47,10 +46,7 @@ def is_unread_edit(file: DesiredFile, facts: HostFacts) -> bool:
     """Whether this is flightmode.toml, and the host's copy differs only in what needs no new agent."""
     if file.path != TOML or facts.lacks_file(replace(file, content=facts.toml)):
         return False
-    ignored = UNREAD_APP_KEYS.union(
-        STAMPED_ALERT_KEYS,
-        () if Ability.LIVE_APP_SETTINGS in facts.release_lacks else FOLLOWED_APP_KEYS | STAMPED_APP_KEYS,
-    )
+    ignored = UNREAD_APP_KEYS.union(STAMPED_ALERT_KEYS, FOLLOWED_APP_KEYS, STAMPED_APP_KEYS)
     return _reads_alike(facts.toml, file.content, ignored)
 
 

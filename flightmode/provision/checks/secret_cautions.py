@@ -9,9 +9,9 @@ from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.steps.plan_file_removals import list_removed_files
 
 
-def list_secret_cautions(wanted: DesiredHost, facts: HostFacts, release: str) -> Iterator[str]:
+def list_secret_cautions(wanted: DesiredHost, facts: HostFacts) -> Iterator[str]:
     """Each sentence continues after the host's name."""
-    removed = list_removed_files(wanted, facts, release)
+    removed = list_removed_files(wanted, facts)
     if f"{ETC}/secrets/{HEARTBEAT_SECRET}" in removed:
         yield f"stops the outside heartbeat, because secrets/{HEARTBEAT_SECRET} is not on this computer"
     file = next((each for each in wanted.files if each.path == SERVER_ENV), None)

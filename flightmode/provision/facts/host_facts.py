@@ -11,7 +11,6 @@ from functools import partial
 from flightmode.config.schema import Postgres
 from flightmode.model.app.app_paths import JOB_SETTINGS
 from flightmode.model.cluster.etcd_start import GUARD_DIR
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, release_from_path
 from flightmode.model.hosts.optional_part_host_facts import AppFacts, CacheFacts, EntryHostFacts
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
@@ -36,7 +35,6 @@ from flightmode.provision.desired.desired_state import (
 from flightmode.provision.facts import print_config_facts, probe_process_releases
 from flightmode.provision.facts.detect_missed_revocation import CERTIFICATE_ON_HOST, REVOKED_ON_HOST
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
-from flightmode.provision.facts.probe_abilities import ABILITIES_PROBE, parse_lacking_abilities
 from flightmode.provision.facts.probe_files import render_file_probe
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from flightmode.provision.facts.probe_units import render_unit_probe
@@ -121,8 +119,6 @@ class HostFacts:
     """Its wall clock, unix time."""
     release: str = ""
     """The release that `/opt/flightmode/current` points to.  Empty if there is no complete one."""
-    release_lacks: frozenset[Ability] = frozenset()
-    """What this release can do, and the installed one can't."""
     fence: str = ""
     """The release of the running fence.  Empty if none runs."""
     running: HostProcesses = field(default_factory=HostProcesses)
@@ -185,10 +181,6 @@ class HostFacts:
     reboots_by_itself: bool = False
     """Whether apt.conf overrides our file, and lets unattended-upgrades reboot."""
 
-    def find_lasting_lacks(self, release: str) -> frozenset[Ability]:
-        """Return what the host still can't do after a plan for `release`.  A new release brings everything."""
-        return self.release_lacks if self.release == release else frozenset()
-
     def lacks_file(self, file: DesiredFile) -> bool:
         """Whether the file is missing, or has another content, mode or owner."""
         digest = hashlib.sha256(file.content).hexdigest()
@@ -244,7 +236,6 @@ def render_core_script(wanted: DesiredHost, of_parts: str) -> str:
         probe_firewalls=ufw_and_firewalld.render_firewall_probe(wanted),
         probe_universe=_UNIVERSE,
         probe_reboot=REBOOT_SCRIPT,
-        probe_abilities=ABILITIES_PROBE,
         probe_users=_USERS,
         guard_dir=GUARD_DIR,
         toml=TOML,
@@ -349,7 +340,6 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         fsync_ms=parse_fsync_ms(answer),
         clock_s=float(one("clock", "0")),
         release=one("release", "").rpartition("/")[2].removesuffix(AGAIN),
-        release_lacks=parse_lacking_abilities(found.get("abilities", [])),
         fence=release_from_path(one("fence", "")),
         running=probe_process_releases.parse_process_probe(answer),
         packages=frozenset(found.get("package", [])),

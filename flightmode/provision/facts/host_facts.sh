@@ -39,7 +39,6 @@ done
 @probe_firewalls@
 @probe_universe@
 @probe_reboot@
-@probe_abilities@
 @probe_users@
 [ ! -e @guard_dir@ ] || echo etcdmarkers
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall

@@ -2,34 +2,23 @@
 
 import os.path
 
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY
 from flightmode.pki.passwords import API_TOKEN
-from flightmode.provision.desired.desired_state import AGENT, ETC, STEWARD, DesiredHost, HostRole, list_unwanted_files
+from flightmode.provision.desired.desired_state import AGENT, ETC, STEWARD, DesiredHost, list_unwanted_files
 from flightmode.provision.facts.host_facts import HostFacts
 
 _SECRETS = f"{ETC}/secrets"
 
 
-def list_removed_files(wanted: DesiredHost, facts: HostFacts, release: str) -> list[str]:
-    """Return the files that the host has, and must not have with `release`."""
-    there = dict.fromkeys((*wanted.unwanted, *_list_unwanted_files(wanted, facts, release)))
+def list_removed_files(wanted: DesiredHost, facts: HostFacts) -> list[str]:
+    """Return the files that the host has, and must not have."""
+    there = dict.fromkeys((*wanted.unwanted, *list_unwanted_files(wanted)))
     return [path for path in there if path in facts.held]
 
 
-def list_units_using_removed(wanted: DesiredHost, facts: HostFacts, release: str) -> set[str]:
+def list_units_using_removed(wanted: DesiredHost, facts: HostFacts) -> set[str]:
     """Return the units that would go on using an optional file after its removal."""
-    gone = [path for path in _list_unwanted_files(wanted, facts, release) if path in facts.held]
+    gone = [path for path in list_unwanted_files(wanted) if path in facts.held]
     readers = {DIRECTORY: CONTROLLER, _SECRETS: STEWARD}
     names = {readers[each] for each in map(os.path.dirname, gone) if each in readers}
     return names | {AGENT} if f"{_SECRETS}/{API_TOKEN}" in gone else names
-
-
-def _list_unwanted_files(wanted: DesiredHost, facts: HostFacts, release: str) -> tuple[str, ...]:
-    """A node that keeps a release without [api] signs links with the token.  Its witness also takes a turn at DNS."""
-    unwanted = list_unwanted_files(wanted)
-    if Ability.API_TABLE not in facts.find_lasting_lacks(release):
-        return unwanted
-    if wanted.role is HostRole.WITNESS:
-        return ()
-    return tuple(path for path in unwanted if path != f"{_SECRETS}/{API_TOKEN}")

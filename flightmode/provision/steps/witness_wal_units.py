@@ -17,7 +17,6 @@ from flightmode.config.derived.derived_values import (
 )
 from flightmode.machine.nat_listen_address import wildcard_address
 from flightmode.model.backups.witness_wal import PROGRAM
-from flightmode.model.hosts.ability import Ability
 from flightmode.postgres.settings import minimum_settings
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import (
@@ -79,20 +78,18 @@ def _change_file(host: DesiredHost, path: str, text: str) -> DesiredHost:
     return replace(host, files=tuple(files))
 
 
-def adapt_wal_units(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> DesiredHost:
+def adapt_wal_units(config: Config, wanted: DesiredHost, facts: HostFacts) -> DesiredHost:
     """Leave out a unit that the host can't run, and let a store behind NAT listen on all addresses.
 
     Another program on the store's port also keeps its clients: no rule of ours closes that port.
     """
-    has_store = WAL_STORE in wanted.units
-    if (Ability.WITNESS_WAL in facts.find_lasting_lacks(release)) or _find_port_holder(config, wanted, facts):
-        if has_store:
-            port = config.nodes[wanted.name].wal_port
-            wanted = _change_file(wanted, _RULES, remove_guarded_port(_read_rules(wanted), port))
-            wanted = replace(wanted, ports=tuple(each for each in wanted.ports if each != port))
+    if _find_port_holder(config, wanted, facts):
+        port = config.nodes[wanted.name].wal_port
+        wanted = _change_file(wanted, _RULES, remove_guarded_port(_read_rules(wanted), port))
+        wanted = replace(wanted, ports=tuple(each for each in wanted.ports if each != port))
         files = tuple(each for each in wanted.files if Path(each.path).name not in WAL_UNITS)
         return replace(wanted, files=files, units=tuple(each for each in wanted.units if each not in WAL_UNITS))
-    if has_store and facts.behind_nat:
+    if WAL_STORE in wanted.units and facts.behind_nat:
         text = wal_store_unit(config, wanted.name, OWN_USER, wildcard_address(wanted.host))
         return _change_file(wanted, f"{UNITS}/{WAL_STORE}", text)
     return wanted

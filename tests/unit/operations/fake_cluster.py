@@ -254,9 +254,9 @@ class Machine:
         if "fsync" in command:
             version = self.world.debian.get(self.host.host, "12")
             looked = f"os debian {version}\nmachine x86_64\nfree 9000 /var/lib\nfsync 1000\n"
+            looked += self.world.facts.get(name, "")
             if name in self.world.alive:
                 looked += "release /opt/flightmode/0.1.0\n"
-            looked += self.world.facts.get(name, "")
             return RemoteCommandResult(0, f"{looked}clock {time.time()}\nend\n", "")
         if "mv -fT " in command and "secrets/" in command:
             self.world.note(f"{name} has new passwords")

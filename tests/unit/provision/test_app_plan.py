@@ -9,7 +9,6 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.parts.app.provision import facts as app_facts
 from flightmode.parts.app.provision import unit_change_commands, worker_commands
@@ -69,59 +68,6 @@ def test_a_restart_needs_a_reason() -> None:
     assert plan_host_steps(parse_config(PLAIN), other, found, RELEASE, NOW_S).app is AppWork.RESTART
     assert app_paths.ENVIRONMENT in facts_with_parts.render_facts_script(other)
     assert planned(TEXT, found).app is AppWork.REMOVE
-
-
-def test_an_older_flightmode_gets_no_settings_that_it_can_t_read() -> None:
-    found = replace(has(PLAIN), release_lacks=frozenset({Ability.APP_TABLE}))
-    assert "knows no [app]" in planned(PLAIN, found).unfit[0]
-
-
-@pytest.mark.parametrize("line", ["run_once = []", 'check_path = "/"', 'environment.A = "b"', 'project = ".."'])
-def test_an_older_flightmode_gets_no_newer_key_of_the_application(line: str) -> None:
-    old, named = replace(has(PLAIN), release_lacks=frozenset({Ability.STAGING_SITE})), f"{PLAIN}{line}\n"
-    assert f"knows no app.{line[:6]}" in planned(named, old).unfit[0]
-    assert planned(WITH_MAIL, old).unfit == planned(named, has(PLAIN)).unfit == ()
-    assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
-
-
-def test_an_older_flightmode_gets_no_table_for_images() -> None:
-    old = replace(has(PLAIN), release_lacks=frozenset({Ability.IMAGES}))
-    assert "knows no [app.image]" in planned(f"{PLAIN}\n[app.image]\n", old).unfit[0]
-    assert planned(PLAIN, old).unfit == ()
-
-
-def test_an_older_flightmode_gets_no_strict_replay() -> None:
-    old = replace(has(PLAIN), release_lacks=frozenset({Ability.STAGING_SITE}))
-    named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "strict"\n'
-    assert 'knows no proxy.replay = "strict"' in planned(named, old).unfit[0]
-    assert planned(PLAIN, old).unfit == planned(named.replace("strict", "full"), old).unfit == ()
-
-
-def test_an_older_flightmode_gets_no_key_for_the_server_library() -> None:
-    old = replace(has(PLAIN), release_lacks=frozenset({Ability.SERVER_LIBRARY_KEY}))
-    assert "knows no proxy.server_library" in planned(f"{PLAIN}\n[proxy]\nserver_library = false\n", old).unfit[0]
-    assert planned(PLAIN, old).unfit == ()
-
-
-def test_an_older_flightmode_gets_no_replay_key() -> None:
-    old = replace(has(PLAIN), release_lacks=frozenset({Ability.REPLAY_KEY}))
-    named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "full"\n'
-    assert "knows no proxy.replay" in planned(named, old).unfit[0]
-    assert planned(PLAIN, old).unfit == planned(named, has(PLAIN)).unfit == ()
-    assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
-
-
-def test_an_older_flightmode_gets_no_api_table() -> None:
-    old, named = replace(has(PLAIN), release_lacks=frozenset({Ability.API_TABLE})), f"{PLAIN}\n[api]\ntoken = false\n"
-    assert "knows no [api]" in planned(named, old).unfit[0]
-    assert planned(PLAIN, old).unfit == planned(named, has(PLAIN)).unfit == ()
-
-
-def test_an_older_flightmode_gets_no_second_storage() -> None:
-    old = replace(has(PLAIN), release_lacks=frozenset({Ability.WITNESS_WAL}))
-    named = f'{PLAIN}\n[backup]\nkind = "directory"\n[backup.second]\nkind = "directory"\npath = "/other"\n'
-    assert any("knows no [backup.second]" in each for each in planned(named, old).unfit)
-    assert not any("[backup.second]" in each for each in planned(PLAIN, old).unfit)
 
 
 def test_a_node_s_proxy_belongs_to_the_application_too() -> None:

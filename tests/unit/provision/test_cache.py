@@ -12,8 +12,6 @@ from flightmode.config import parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.errors import ConfigInvalid
 from flightmode.model.app.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
-from flightmode.model.hosts.ability import Ability
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -27,11 +25,10 @@ from flightmode.parts.cache.provision import facts as cache_facts
 from flightmode.parts.cache.provision import units as cache_units
 from flightmode.parts.cache.provision.conf import render_server_conf
 from flightmode.parts.cache.provision.credentials import account_password, cache_tls_dir
-from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
-from flightmode.provision.desired.desired_state import UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.facts_with_parts import parse_facts, render_facts_script
@@ -42,8 +39,6 @@ from flightmode.provision.uninstall import plan_uninstall
 from tests.unit.commands import flightmode
 from tests.unit.provision.cache_setup import ACCOUNTS, TABLE, text_of, want
 from tests.unit.provision.plan_setup import BARE, NOW_S, RELEASE, TEXT, done
-
-CHECKOUT = Path(__file__).parents[3]
 
 
 def running(name: str, **cache: object) -> HostFacts:
@@ -150,11 +145,11 @@ def list_upgrade_commands(name: str, *, reboot: bool) -> list[str]:
     return [each.command for each in plan_os_upgrade(parse_config(TEXT + TABLE), want(name), age).steps]
 
 
-def run_on_node(command: str, release: Path, systemctl: str = "echo active") -> tuple[int, str]:
+def run_on_node(command: str, systemctl: str = "echo active") -> tuple[int, str]:
     """Run a step in a real shell.  A verb of the cache's daemon only prints its name."""
     for verb in ("step-down", "restart-server", "restart-sentinel"):
         command = command.replace(cache_units.daemon_command(verb), f"echo {verb}")
-    script = f"systemctl() {{ {systemctl}; }}\n{command.replace(f'{CURRENT}/lib/python3*/site-packages', str(release))}"
+    script = f"systemctl() {{ {systemctl}; }}\n{command}"
     ran = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
     return ran.returncode, (ran.stdout + ran.stderr).strip()
 
@@ -171,26 +166,13 @@ def test_only_a_server_that_is_seen_stopped_reboots_without_a_hand_over(
     systemctl: str, outcome: tuple[int, str]
 ) -> None:
     first, *rest = list_upgrade_commands("ams", reboot=True)
-    assert run_on_node(first, CHECKOUT, systemctl) == outcome
+    assert run_on_node(first, systemctl) == outcome
     assert rest == list_upgrade_commands("wit", reboot=True)
 
 
 def test_an_upgrade_of_debian_restarts_the_cache_through_its_daemon() -> None:
-    ran = [run_on_node(each, CHECKOUT) for each in list_upgrade_commands("ams", reboot=False)]
+    ran = [run_on_node(each) for each in list_upgrade_commands("ams", reboot=False)]
     assert ran == [(0, "restart-sentinel"), (0, "restart-server")]
-
-
-def test_an_older_release_only_warns_in_a_replacement(tmp_path: Path) -> None:
-    status, said = run_on_node(STEP_DOWN.command, tmp_path)
-    assert (status, said.endswith("may lose writes")) == (0, True)
-
-
-def test_a_restart_is_safe_with_this_release_or_before_there_is_a_server(tmp_path: Path) -> None:
-    command = STOPS_SAFELY.replace(UNITS, str(tmp_path))
-    assert run_on_node(command, tmp_path)[0] == 0
-    (tmp_path / SERVER).touch()
-    assert run_on_node(command, tmp_path)[0] != 0
-    assert run_on_node(command, CHECKOUT)[0] == 0
 
 
 def test_a_sentinel_forgets_a_removed_node_and_flushed_rules_come_back() -> None:
@@ -223,7 +205,6 @@ def test_what_a_host_lacks_is_refused_before_any_change() -> None:
     assert "server_port = 7000" in refusal(running("ams", server_port=7000))
     assert not refusal(running("ams", server_port=6380))
     assert "at most 255" in refusal(running("ams", memory_mb=1535))
-    assert "knows no [cache]" in refusal(replace(running("ams"), release_lacks=frozenset({Ability.CACHE_TABLE})))
     assert "cache.server_port" in refusal(running("ams", holders=(PortHolder(6380, "", "nc"),)))
     assert not refusal(running("ams", memory_mb=1536, holders=(PortHolder(6380, SERVER, "redis"),)))
 
@@ -291,14 +272,6 @@ def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_serv
 def test_a_missing_locale_of_the_host_stops_no_server_and_no_sentinel() -> None:
     for unit in (cache_units.render_server_unit(64), cache_units.render_sentinel_unit()):
         assert "\nEnvironment=LC_ALL=C.UTF-8\n" in unit
-
-
-def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() -> None:
-    old = replace(running("ams"), held={}, release_lacks=frozenset({Ability.CACHE_EVICTION}))
-    for release, policy in ((RELEASE, b"allkeys-lru"), ("newer", b"noeviction")):
-        steps = plan_host_steps(parse_config(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
-        written = b"".join(file.content for step in steps for file in step.files)
-        assert b"\nmaxmemory-policy %b\n" % policy in written
 
 
 def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> None:

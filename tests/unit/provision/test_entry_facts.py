@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
 from flightmode.parts.entry.provision import host_facts
@@ -139,12 +138,6 @@ def test_flushed_rules_are_loaded_again() -> None:
 def test_a_file_that_is_no_longer_named_is_removed(name: str, path: str, reader: str) -> None:
     facts = running(name, held={**running(name).held, path: FileState(0o600, "root:root", "x")})
     assert planned(name, facts).step_titles == [f"remove {path}", f"restart {reader}"]
-
-
-def test_a_release_without_the_entry_gets_no_file_that_it_can_t_read() -> None:
-    facts = running("wit", release_lacks=frozenset({Ability.ENTRY_TABLE}))
-    assert "knows no [entry]" in planned("wit", facts).unfit[0]
-    assert planned("wit", facts, "newer").unfit == ()
 
 
 def test_a_former_entry_is_removed_apart_from_the_steps() -> None:

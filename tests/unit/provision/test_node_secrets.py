@@ -12,7 +12,6 @@ import tomlkit
 from flightmode.daemon.check_command_checks import check_secrets
 from flightmode.errors import BundleMissing
 from flightmode.model.cluster.member import NodeKind
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.web import staging_site
 from flightmode.operations.alert_recipients import remove_person
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -130,25 +129,6 @@ def test_a_host_loses_what_an_older_release_gave_it(node: str, name: str) -> Non
     assert path in render_facts_script(host)
     facts = replace(done(host), held={**done(host).held, path: FileState(0o600, "x:x", "1")})
     assert planned(node, facts).steps[0].command == f"rm -f {path}"
-
-
-def test_a_witness_that_keeps_an_older_release_keeps_what_its_duties_need() -> None:
-    """`certs renew` installs no release.  The witness would hold the duty `dns` in vain."""
-    host = replace(want("wit"), unwanted=())
-    names = ("secrets/api-token", "secrets/dns", "secrets/floating", "floating-hook")
-    held = {f"{ETC}/{name}": FileState(0o600, "x:x", "1") for name in names}
-    old = replace(done(host), held={**done(host).held, **held}, release_lacks=frozenset({Ability.API_TABLE}))
-    assert list_removed_files(host, old, old.release) == []
-    assert list_units_using_removed(host, old, old.release) == set()
-    assert set(list_removed_files(host, old, "newer")) == set(held)
-
-
-def test_a_database_node_keeps_the_token_while_its_release_needs_one() -> None:
-    host, path = want("ams"), f"{ETC}/secrets/api-token"
-    held = {**done(host).held, path: FileState(0o600, "x:x", "1")}
-    old = replace(done(host), held=held, release_lacks=frozenset({Ability.API_TABLE}))
-    assert list_removed_files(host, old, old.release) == []
-    assert list_removed_files(host, old, "newer") == [path]
 
 
 def test_the_api_forgets_a_token_that_was_removed() -> None:
@@ -278,13 +258,13 @@ def test_a_node_stops_using_a_deleted_heartbeat_url(toml: Path, node: str) -> No
     for home in (toml.parent, toml.parent / "nodes" / node):
         write_private(home / "secrets/heartbeat-url", "https://beat.example/1\n")
     facts = done(desire_host(toml, node))
-    assert list_removed_files(desire_host(toml, node), facts, RELEASE) == []
+    assert list_removed_files(desire_host(toml, node), facts) == []
     (toml.parent / "secrets/heartbeat-url").unlink()
     follow_advice(toml, node)
     (caution,) = plan_node(toml, node, facts).cautions
     assert caution.startswith("stops the outside heartbeat")
-    assert list_removed_files(desire_host(toml, node), facts, RELEASE) == [f"{ETC}/secrets/heartbeat-url"]
-    assert list_units_using_removed(desire_host(toml, node), facts, RELEASE) == {STEWARD}
+    assert list_removed_files(desire_host(toml, node), facts) == [f"{ETC}/secrets/heartbeat-url"]
+    assert list_units_using_removed(desire_host(toml, node), facts) == {STEWARD}
 
 
 def test_the_nodes_lose_the_addresses_of_a_removed_person(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -293,7 +273,7 @@ def test_the_nodes_lose_the_addresses_of_a_removed_person(toml: Path, capsys: py
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
     facts = done(desire_host(toml, "wit"))
     remove_person(load_cluster_dir(toml), "jo")
-    assert list_removed_files(desire_host(toml, "wit"), facts, RELEASE) == [f"{ETC}/secrets/people-jo"]
+    assert list_removed_files(desire_host(toml, "wit"), facts) == [f"{ETC}/secrets/people-jo"]
     assert not [*toml.parent.rglob("people-jo")]
 
 

@@ -10,7 +10,6 @@ from flightmode.config.backup import BackupStorageKind
 from flightmode.errors import HostUnfit
 from flightmode.machine.pending_update_queries import count_security_updates
 from flightmode.model.backups.stanza import ClusterOrigin
-from flightmode.model.hosts.ability import Ability
 from flightmode.provision.checks.forbidden_config_edits import find_forbidden_edits
 from flightmode.provision.checks.postgres_package_check import find_uncertain_packages, list_dropped_extensions
 from flightmode.provision.desired.desired_state import TOML, DesiredHost, HostBundle
@@ -23,7 +22,7 @@ from flightmode.provision.packages.install_postgres_packages import (
     simulate_install_command,
 )
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.provision.plan_setup import BARE, BUNDLE, done, planned, want
+from tests.unit.provision.plan_setup import BARE, BUNDLE, done, want
 from tests.unit.provision.postgres_check_setup import Node, config, plan_of
 
 BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
@@ -155,28 +154,6 @@ def test_only_a_newer_major_version_brings_sftp_to_debian_12() -> None:
 def test_a_minor_release_from_pgdg_counts_as_a_security_update() -> None:
     line = "Inst {} [18.0-1.pgdg12+1] (18.1-1.pgdg12+1 PostgreSQL repository:bookworm-pgdg [amd64])\n"
     assert count_security_updates(line.format("postgresql-18") + line.format("postgresql-18-cron")) == 1
-
-
-def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
-    old = replace(edited(config()), release_lacks=frozenset({Ability.EXTENSIONS_KEY}))
-    assert "knows no postgres.extensions" in planned("ams", old, config()).unfit[0]
-    assert planned("ams", replace(old, release="older"), config()).unfit == ()
-    assert planned("ams", old).unfit == ()
-
-
-def test_a_release_that_requires_no_backups_does_not_get_the_key() -> None:
-    declined = config(more="[backup]\nrequired = false")
-    old = replace(edited(declined), release_lacks=frozenset({Ability.BACKUP_REQUIRED_KEY}))
-    assert "knows no backup.required" in planned("ams", old, declined).unfit[0]
-    assert planned("ams", replace(old, release="older"), declined).unfit == ()
-
-
-def test_a_release_without_tuning_does_not_get_its_key() -> None:
-    tuned = config("[]\ntune = false")
-    old = replace(edited(tuned), release_lacks=frozenset({Ability.TUNE_KEY}))
-    assert "knows no postgres.tune" in planned("ams", old, tuned).unfit[0]
-    assert planned("ams", replace(old, release="older"), tuned).unfit == ()
-    assert planned("ams", old, config()).unfit == ()
 
 
 async def test_a_preload_that_alter_system_would_undo_stops_the_run() -> None:

@@ -6,8 +6,6 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong
-from flightmode.model.hosts.ability import Ability
-from flightmode.older_releases.refused_settings import list_unknown_settings
 from flightmode.parts.app.provision.staging_environment import build_staging_environment, list_production_values
 from flightmode.pki.private_files import write_private
 from tests.unit.config.rules.staging_site_rules_setup import STAGED
@@ -87,10 +85,3 @@ def test_a_value_that_was_copied_into_the_site_s_secrets_is_found() -> None:
     copied = {"BUCKET": "media", "CDN": "cdn", "URL": "s3://id:k3y-of-shop@files"}
     own = {"KEY": "k3y-of-shop-staging", "REGION": "eu-central-1", "ZONE": "eu-central-1", "RETRIES": "0"}
     assert list_production_values(config, copied | own, production) == sorted(copied)
-
-
-def test_a_release_that_would_refuse_the_list_does_not_get_it() -> None:
-    lacks = frozenset({Ability.SHARED_VARIABLES_KEY})
-    assert list_unknown_settings(parse_config(STAGED), lacks) == ()
-    (refusal,) = list_unknown_settings(parse_config(f"{STAGED}shared_variables = []"), lacks)
-    assert "app.staging.shared_variables" in refusal

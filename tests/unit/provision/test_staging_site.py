@@ -8,7 +8,6 @@ from pathlib import Path
 from flightmode.config import parse_config
 from flightmode.config.derived.derive_staging_config import derive_staging_config
 from flightmode.model.app.app_paths import STAGING
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.web.staging_site import SECRET, digest_password
 from flightmode.parts.app.operations.staging_install_scripts import render_cache_command
 from flightmode.parts.app.provision import facts as app_facts
@@ -25,10 +24,10 @@ from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, done
 from tests.unit.provision.staging_site_setup import WITH_CACHE
 
 
-def list_titles(text: str, name: str, said: str = "", lacks: frozenset[Ability] = frozenset()) -> list[str]:
+def list_titles(text: str, name: str, said: str = "") -> list[str]:
     """Plan a machine that has everything but the site, and whose facts say this."""
     before = done(build_desired_host(parse_config(STAGED.replace(TABLE, "")), name, BUNDLE))
-    facts = replace(before, app=app_facts.parse_app_facts(said), release_lacks=lacks)
+    facts = replace(before, app=app_facts.parse_app_facts(said))
     made = plan_host_steps(
         parse_config(text),
         build_desired_host(parse_config(text), name, BUNDLE),
@@ -61,10 +60,6 @@ def test_celery_beat_has_a_place_for_its_schedule_on_the_site() -> None:
     text = f'{STAGED}workers = ["beat"]\n'
     unit = render_app_units(derive_staging_config(parse_config(text)))[STAGING.worker_unit_name("beat")]
     assert f"Environment=CELERY_BEAT_SCHEDULE={STAGING.home}/" in unit
-
-
-def test_an_older_flightmode_gets_no_table_that_it_can_t_read() -> None:
-    assert "knows no app.staging" in list_titles(STAGED, "wit", lacks=frozenset({Ability.STAGING_SITE}))[0]
 
 
 def test_the_rules_close_every_machine_and_every_port_of_production() -> None:

@@ -24,7 +24,7 @@ HOOKS = HostHooks(
     },
     render_facts=lambda _host: SCRIPT,
     parse_facts=lambda facts, answer: replace(facts, app=parse_app_facts(answer)),
-    list_obstacles=lambda config, host, facts, _release: list_secret_obstacles(config, host, facts),
+    list_obstacles=list_secret_obstacles,
     adapt_state=lambda config, host, facts, release: plan.merge_idle_app_files(
         config, guard_host_ports(host), facts, release
     ),

@@ -16,7 +16,6 @@ HOOKS = HostHooks(
     render_facts=render_facts_script,
     parse_facts=lambda facts, answer: replace(facts, cache=parse_cache_facts(answer)),
     list_obstacles=plan.list_host_obstacles,
-    adapt_state=plan.keep_server_eviction,
     list_units_to_mask=plan.list_units_to_mask,
     plan_removal=plan.plan_removal,
     plan_before_start=plan.plan_firewall,

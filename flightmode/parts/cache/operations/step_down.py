@@ -3,18 +3,15 @@
 from contextlib import AsyncExitStack
 
 from flightmode.config.derived.derived_values import cache_of
-from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, RequestRefused, StepFailed
-from flightmode.model.app.cache import SERVER
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, StepFailed
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.operations.rollout.machine_access_interface import ClusterAccess
-from flightmode.parts.cache.provision.plan import STEP_DOWN, STOPS_SAFELY
+from flightmode.parts.cache.provision.plan import STEP_DOWN
 from flightmode.provision.apply import run_plans
-from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
-from flightmode.remote.port import RemoteHost
 
 
 async def step_down_node(cluster_dir: ClusterDir, name: str, access: ClusterAccess, report: Report) -> None:
@@ -39,10 +36,3 @@ async def step_down_node(cluster_dir: ClusterDir, name: str, access: ClusterAcce
         except (StepFailed, HostUnreachable, HostRefused) as failure:
             text = f"{failure.message}. If {name} is broken, power it off first. The cache may then lose writes"
             raise StepFailed(text, hint="flightmode explain FM781") from None
-
-
-async def refuse_old_release(host: DesiredHost, remote: RemoteHost) -> None:
-    """Raise RequestRefused unless the host's release checks the replica before it stops the server."""
-    if SERVER in host.units and (await remote.run(STOPS_SAFELY)).status != 0:
-        text = f"{host.name} runs a release that may lose writes when it restarts the cache. Upgrade Flightmode first"
-        raise RequestRefused(text, hint="flightmode upgrade")

@@ -26,7 +26,6 @@ from flightmode.model.app.cache import (
 from flightmode.pki.passwords import BOTH
 
 _VOTES: Final = f"{PROXY_RUN_DIR}/votes.sock"
-NO_EVICTION: Final = "maxmemory-policy noeviction"
 _ASKS_SENTINEL: Final = "ssl-max-ver TLSv1.2 check inter 1s fastinter 100ms rise 1 fall 2"
 """Each check is a new connection.  TLS 1.2 resumes a session without a key exchange, at a third of the CPU time."""
 _MADE: Final = "# Made by `flightmode provision`."
@@ -92,7 +91,7 @@ masterauth {passwords[NODE]}
 {_render_acl_user(QUEUE, passwords, APP, for_queues)}
 maxmemory {table.memory_mb}mb
 # The evictor drops only strings of database {CACHE_DATABASE}.
-{NO_EVICTION}
+maxmemory-policy noeviction
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
 client-output-buffer-limit replica {replica_buffer_mb(table.memory_mb or 0)}mb 0 0
 repl-diskless-sync-delay 0

@@ -1,20 +1,15 @@
 """The cache's own steps of `provision`, and its reasons to refuse a host.  Pure."""
 
 from collections.abc import Collection, Iterator
-from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derived.cache_eviction import choose_eviction
 from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache as names
 from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
-from flightmode.model.hosts.ability import Ability
-from flightmode.parts.cache.provision.conf import NO_EVICTION
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
-from flightmode.provision.facts.probe_abilities import render_ability_test
 from flightmode.provision.service_probes.service_health_scripts import KNOCK, PYTHON
 from flightmode.provision.step import ProvisionStep
 from flightmode.shell_template import sh
@@ -23,29 +18,21 @@ RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete tab
 RENEW_PROXY: Final = ProvisionStep(
     f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
 )
-_CAN_STEP_DOWN: Final = render_ability_test(Ability.CACHE_STEP_DOWN)
 STEP_DOWN: Final = ProvisionStep(
     "hand over the cache's primary, if it is here",
     f"""state=$(systemctl show --value -p ActiveState {SERVER}) || exit
-if [ "$state" = inactive ] || [ "$state" = failed ]; then :
-elif {_CAN_STEP_DOWN}; then {daemon_command("step-down")}
-else echo "this node's release is too old for that, so the cache may lose writes"
-fi""",
+[ "$state" = inactive ] || [ "$state" = failed ] || {daemon_command("step-down")}""",
     tells=True,
 )
-"""An older release is not refused here: a cluster with a broken node can't upgrade first."""
-STOPS_SAFELY: Final = f"[ ! -e {UNITS}/{SERVER} ] || {_CAN_STEP_DOWN}"
 RESTART_COMMANDS: Final = {SENTINEL: daemon_command("restart-sentinel"), SERVER: daemon_command("restart-server")}
 _SHARE: Final = 6
 """A sixth of the memory.  With its fork and its buffers, the server then takes under a half."""
 _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
 
 
-def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> Iterator[str]:
+def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts) -> Iterator[str]:
     """List why the cache can't run on this host.  Each sentence continues after its name."""
     table, found = config.cache, facts.cache
-    if Ability.CACHE_TABLE in facts.find_lasting_lacks(release):
-        yield "runs a release that knows no [cache]: run `flightmode provision` instead"
     needs_valkey = "valkey-server" in {*wanted.packages} - facts.packages
     if SENTINEL in wanted.units and needs_valkey and facts.version == "12":
         yield 'has no Valkey to install: Debian 12 has only Redis. Set cache.server = "redis"'
@@ -72,23 +59,6 @@ def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts, r
                 f"has another program, {who}, listening on port {each.port}: stop it, or change "
                 f"cache.{_KEYS[wanted.cache_ports[each.port]]} in flightmode.toml"
             )
-
-
-def keep_server_eviction(config: Config, wanted: DesiredHost, facts: HostFacts, release: str) -> DesiredHost:
-    """Let the server itself evict, on a host that keeps a release without our eviction.
-
-    A refusal would block `node replace`, and a cluster that has lost a node can't upgrade first.
-    """
-    if Ability.CACHE_EVICTION not in facts.find_lasting_lacks(release):
-        return wanted
-    path, policy = f"{DIRECTORY}/{names.SERVER_CONF}", f"maxmemory-policy {choose_eviction(config)}"
-    files = (
-        replace(each, content=each.content.replace(NO_EVICTION.encode(), policy.encode()))
-        if each.path == path
-        else each
-        for each in wanted.files
-    )
-    return replace(wanted, files=tuple(files))
 
 
 def list_units_to_mask(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:

@@ -12,7 +12,6 @@ from flightmode.errors import CertificateInvalid, HostUnfit, HostUnreachable, Re
 from flightmode.health.finding import Finding
 from flightmode.health.preflight import show_finding
 from flightmode.model.cluster.member import NodeKind
-from flightmode.model.hosts.ability import Ability
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.checks import cluster_health
 from flightmode.operations.checks.left_secrets import judge_left_secrets
@@ -550,10 +549,10 @@ def test_a_node_that_an_edit_has_put_in_the_place_of_another_does_not_come_anew(
 
 
 async def test_a_key_that_a_staying_node_s_release_refuses_changes_nothing(toml: Path) -> None:
-    before = read_config_text(toml) + '\n[postgres]\nextensions = ["vector"]\n'
+    before = read_config_text(toml) + "\n[backup]\nrequired = false\n"
     replace_file_text(toml, before)
-    world = World(facts={"fra": f"abilities {' '.join(set(Ability) - {Ability.EXTENSIONS_KEY})}\n"})
-    with pytest.raises(HostUnfit, match=r"fra runs a release that knows no postgres\.extensions"):
+    world = World(facts={"fra": "release /opt/flightmode/0.3.0-ab\n"})
+    with pytest.raises(HostUnfit, match=r"fra runs a release that knows no backup\.required"):
         await exchanging(toml, world).replace_node(by("10.0.0.4"))
     assert (world.told, read_config_text(toml)) == ([], before)
 

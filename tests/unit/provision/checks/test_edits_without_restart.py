@@ -17,7 +17,6 @@ from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.config import parse_config
 from flightmode.errors import StepFailed
 from flightmode.machine.live_app_settings import AppSettingsFollower, LiveAppSettings
-from flightmode.model.hosts.ability import Ability
 from flightmode.parts.app.hooks.api import HOOKS
 from flightmode.parts.entry.hooks.api import HOOKS as ENTRY
 from flightmode.parts.entry.rules.site_facts import site_facts_of
@@ -84,8 +83,6 @@ def test_only_the_readers_restart_also_after_an_interruption(line: str, name: st
     for began_s, owed in ((10.0, readers), (30.0, [])):
         later = replace(facts, written_s={APP_EDITED: 20.0}, began_s={AGENT: 10.0, STEWARD: began_s, PROXY: began_s})
         assert list_restarted(plan_edit(BEFORE, later, name)) == owed
-    older = replace(build_facts(), release_lacks=frozenset({Ability.LIVE_APP_SETTINGS}))
-    assert AGENT in list_restarted(plan_edit(text, older))
 
 
 def test_an_edit_of_the_automatic_rollback_restarts_no_agent() -> None:
@@ -123,10 +120,8 @@ def test_the_host_s_own_file_decides(toml: str) -> None:
 
 
 @pytest.mark.parametrize("line", ['workers.more = "x"', "start_s = 90"])
-def test_only_an_older_release_restarts_for_what_services_follow(line: str) -> None:
+def test_nothing_restarts_for_what_services_follow(line: str) -> None:
     text, newer = f"{BEFORE}{line}\n", build_facts()
-    older = replace(newer, release_lacks=frozenset({Ability.LIVE_APP_SETTINGS}))
-    assert {*plan_edit(text, older).step_titles} >= RESTARTS
     assert [each.title for each in plan_edit(text, newer).steps] == [f"write {TOML}"]
 
 
@@ -206,7 +201,7 @@ def test_no_service_reads_a_key_that_restarts_nothing() -> None:
     keys = (*UNREAD_APP_KEYS, *(f"staging.{each}" for each in UNREAD_STAGING_KEYS))
     reads = re.compile(rf"(?<!parts)\.app\.({'|'.join(keys)})\b")
     of_commands = re.compile(
-        r"\b(cli|operations|provision|project|bundle|older_releases)/|hooks/credentials|^config/(\w+/)?(\w+_rules|entry_edit|\w*staging\w*)"
+        r"\b(cli|operations|provision|project|bundle)/|hooks/credentials|^config/(\w+/)?(\w+_rules|entry_edit|\w*staging\w*)"
     )
     files = (each for each in root.rglob("*.py") if not of_commands.search(str(each.relative_to(root))))
     readers = sorted((each.name, found[0]) for each in files if (found := reads.search(each.read_text())))

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.model.hosts.ability import Ability
 from flightmode.provision.desired.desired_state import TOML, UNITS, WAL_SENDER, WAL_STORE, WAL_UNITS
 from flightmode.provision.facts.host_facts import HostFacts, UnitState
 from flightmode.provision.network.port_check import judge_all_probes, list_required_ports
@@ -32,7 +31,6 @@ def before_the_upgrade(name: str) -> HostFacts:
     return replace(
         facts,
         release="0.0.9-old",
-        release_lacks=frozenset({Ability.WITNESS_WAL}),
         held={path: each for path, each in facts.held.items() if "-wal-" not in path and path != _RULES},
         units={unit: each for unit, each in facts.units.items() if unit not in WAL_UNITS},
         listeners={},
@@ -83,19 +81,6 @@ def test_the_sender_takes_no_connection_that_a_clone_needs(allowed: int, sends: 
     config = parse_config(f"{TEXT}[postgres.parameters]\nmax_wal_senders = {allowed}\n")
     plan = planned("ams", BARE, config)
     assert (f"start {WAL_SENDER}" in plan.step_titles, not plan.cautions) == (sends, sends)
-
-
-def test_a_host_that_keeps_an_older_release_gets_no_unit_and_no_setting_that_it_refuses() -> None:
-    facts = replace(before_the_upgrade("wit"), release=RELEASE)
-    assert titles("wit", facts) == [
-        f"check that {_RULES} is valid",
-        f"write {_RULES}",
-        "reload flightmode-firewall.service",
-    ]
-    assert "8010" not in written(planned("wit", facts))[_RULES]
-    for config in (with_witness_setting("wal_port = 8010"), parse_config(f"{TEXT}[witness]\n")):
-        assert "run `flightmode upgrade`" in planned("wit", facts, config).unfit[0]
-        assert not planned("wit", before_the_upgrade("wit"), config).unfit
 
 
 def test_the_sender_goes_with_the_witness() -> None:

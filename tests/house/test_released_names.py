@@ -3,19 +3,19 @@
 A unit of an older release starts this one during an upgrade, and a colleague's laptop may have an older command.
 """
 
-import re
 from pathlib import Path
 
 import flightmode
-from flightmode import older_releases
 
 PACKAGE = Path(flightmode.__file__).parent
 PROBED = {
     "config/api.py": (),
     "config/app.py": (),
     "config/cache.py": (),
-    "config/entry.py": (),
+    "config/entry.py": ("overload_protection",),
     "config/extensions.py": (),
+    "model/app/release_watch.py": (),
+    "model/web/access_log.py": (),
     "config/proxy.py": ("ReplayMode", "server_library"),
     "config/staging_site.py": (),
     "daemon/etcd_guard.py": (),
@@ -25,7 +25,7 @@ PROBED = {
     "parts/cache/eviction.py": (),
     "parts/cache/rules/planned_stop.py": (),
 }
-"""Each path, with the words that are searched in it.  Without them, this release would pass for an older one."""
+"""Each path, with the words that 0.3.0 and ce759504 search in it.  Otherwise they take this release for older."""
 STARTED = (
     "daemon.api daemon.cache daemon.cache_proxy daemon.entry daemon.etcd_guard daemon.fault_runner "
     "daemon.import_worker daemon.jobs daemon.major_trial daemon.passphrase_worker daemon.release_runner "
@@ -43,9 +43,3 @@ def test_the_probed_paths_and_words_are_there() -> None:
 def test_the_started_modules_are_programs() -> None:
     paths = [PACKAGE / f"{name.replace('.', '/')}.py" for name in STARTED.split()]
     assert [path for path in paths if '\nif __name__ == "__main__":' not in path.read_text()] == []
-
-
-def test_the_package_lists_its_pieces_where_they_are() -> None:
-    listed = {PACKAGE / path for path in re.findall(r"(\S+\.py) +\S", older_releases.__doc__ or "")}
-    assert [path for path in listed if not path.exists()] == []
-    assert set(PACKAGE.glob("older_releases/[a-z]*.py")) <= listed

@@ -1,0 +1,19 @@
+"""Finds the settings of flightmode.toml with which the agent of 0.3.0 or ce759504 would not start.  Pure."""
+
+from flightmode.config import Config
+from flightmode.model.hosts.release_order import is_after_ce759504, is_older
+from flightmode.provision.checks.oldest_supported_release import OLDEST_VERSION
+
+
+def list_unknown_settings(config: Config, release: str) -> tuple[str, ...]:
+    """Say which settings this release refuses.  Each sentence continues after a host's name.
+
+    A plan that installs a release writes flightmode.toml after it, so only a release that stays matters.
+    """
+    if is_older(release, OLDEST_VERSION) or is_after_ce759504(release):
+        return ()
+    is_set = {
+        "backup.required": "required" in config.backup.model_fields_set,
+        "app.staging.shared_variables": "shared_variables" in config.app.staging.model_fields_set,
+    }
+    return tuple(f"runs a release that knows no {key}: run `flightmode upgrade` first" for key in is_set if is_set[key])
