@@ -39,19 +39,12 @@ class JournalFile:
         if not was_known:
             # Lost lines may have held a history that later lines would refer to.
             self._histories = HistoryDeduplicator()
-            self._restrict_file_modes()
         lines = self._histories.encode_record(record)
         with open(self.path, "ab", opener=_open_owner_only) as file:
             # An earlier write may have left a partial last line, so start on a new one.
             may_be_torn = not was_known and file.tell() > 0
             file.write((b"\n" if may_be_torn else b"") + b"\n".join([*lines, b""]))
         self._is_known = True
-
-    def _restrict_file_modes(self) -> None:
-        """Set mode 0600 on journal files that an older release left readable by other users."""
-        for path in self.path.parent.glob(f"{self.path.name}*"):
-            if path.stat().st_mode & 0o077:
-                path.chmod(0o600)
 
 
 def _open_owner_only(path: str, flags: int) -> int:

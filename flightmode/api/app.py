@@ -111,7 +111,7 @@ def list_all_routes(
         version = "" if agent.view is None else agent.view.version
         return JSONResponse(build_openapi_document((endpoint for endpoint, _ in routes), version))
 
-    links = AckLinkRoutes(agent, api.alert_sources, access.link_secrets, access.people)
+    links = AckLinkRoutes(agent, api.alert_sources, access.node_secret, access.people)
     upgrades = MajorUpgradeRoutes(agent, store, cluster, api.parts)
     routes: list[Route] = [
         (_GET_INDEX, get_index),

@@ -93,17 +93,17 @@ def is_rolling_out(facts: HealthFacts) -> bool:
 def _missing_report_finding(facts: HealthFacts, name: str, report: Heard | None, ago_s: float | None) -> Finding:
     """Judge a listed proxy by its last report, and the age of its last sign of life of any kind."""
     expected = facts.evidence.expected
-    # Until its turn comes, the proxy may not exist, or may only talk to etcd or to older nodes.
+    # Until its turn comes, the proxy may not exist.
     is_awaited = report is None and is_rolling_out(facts)
     is_alive = ago_s is not None and ago_s < SILENT_S
     if ago_s is not None and not is_alive and not is_awaited:
         return _silent_proxy_finding(name, report, ago_s)
     host, ready = (dict(expected.apps)[name], (member.readiness for member in facts.reporting_databases()))
     if is_alive or any(each is not None and host in each.clients for each in ready):
-        text = f"the proxy on {name} does not report what its clients get: it may be an old release"
+        text = f"the proxy on {name} does not report what its clients get"
         return lacks.CustomersUnseen.build_finding(text, name)
     if is_awaited:
-        text = f"the proxy on {name} has not reported yet: it is not installed, or an old release"
+        text = f"the proxy on {name} has not reported yet: it may not be installed"
         return lacks.CustomersUnseen.build_finding(text, name, "flightmode provision")
     if facts.evidence.listened_s < _UNSEEN_S:
         text = f"{facts.node} has just started, and has not heard from the proxy on {name} yet"

@@ -47,12 +47,12 @@ _ACKNOWLEDGE_LINK: Final = POST(
 class AckLinkRoutes:
     """Handles the signed links.
 
-    `secrets` are the keys with which stewards sign.
+    `secret` is the key with which stewards sign.  Without it, no link is valid.
     """
 
     agent: AgentStateReader
     sources: AlertSources
-    secrets: tuple[str, ...]
+    secret: str | None
     people: Mapping[str, float]
     """Each person's display name, and the time before which their links are void."""
 
@@ -83,8 +83,7 @@ class AckLinkRoutes:
     async def _find_linked_alert(self, request: Request) -> tuple[Alert, str] | None:
         """Return the link's alarm and its person, or None if the link is invalid or outdated."""
         given = request.path_params["link"]
-        tries = (verify_link(each, given, self.agent.wall_s()) for each in self.secrets)
-        link = next(filter(None, tries), None)
+        link = None if self.secret is None else verify_link(self.secret, given, self.agent.wall_s())
         if link is None or link.until_wall_s - LINK_LIFETIME_S < self.people.get(link.who, math.inf):
             return None
         book = await self.sources.read_book()

@@ -98,11 +98,6 @@ class AccessControl:
     read_ci_fingerprints: Callable[[], Mapping[str, str]] = dict
     """Returns the certificate that counts for each name of `flightmode ci add`."""
 
-    @property
-    def link_secrets(self) -> tuple[str, ...]:
-        """What may have signed a link.  The steward of an older release signs with the token."""
-        return tuple(each for each in (self.node_secret, self.token) if each is not None)
-
     def classify_certificate(self, name: str | None, fingerprint: str | None) -> CallerKind:
         """Classify a certificate that the TLS layer has verified against the cluster's CAs."""
         if name is None:

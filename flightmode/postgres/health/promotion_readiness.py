@@ -186,7 +186,7 @@ def setting_digests(config: PostgresConfig, files: Iterable[tuple[str, str]]) ->
     if (BUFFERS, FITTED) in config.parameters:
         ours |= {BUFFERS}
     told = sorted((name.lower(), value) for name, value in files if name.lower() not in ours)
-    # A node of an older release does not have these defaults.
+    # Our own defaults are left out, because they can differ between releases.
     defaults = {"log_line_prefix": LOG_LINE_PREFIX, **settings_for_memory(config.memory_mb)}
     told = [each for each in told if each not in defaults.items()]
     # A setting that may differ keeps its name, or it would make all the others seem to differ.

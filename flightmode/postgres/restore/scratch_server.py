@@ -395,7 +395,7 @@ class ScratchServer:
         exchange = DataDirExchange(data_dir, self.data_dir)
 
         def replace_database() -> Path | None:
-            # An agent of an older release does not cancel the exchange.
+            # Never swap the directory of a running server.
             if postmaster.list_processes(data_dir):
                 return None
             preserve_wal_across_rewind.remove_saved_segments(data_dir)

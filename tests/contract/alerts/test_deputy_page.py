@@ -42,7 +42,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.browser import browser
 from tests.dashboard_page import greens
 from tests.unit.activities import JAM
-from tests.unit.api.app_setup import NAMES, TOKEN, Face
+from tests.unit.api.app_setup import NAMES, NODE_SECRET, TOKEN, Face
 from tests.unit.api.apps import make_app
 from tests.unit.asgi import call
 from tests.unit.health.customers_setup import with_leader
@@ -103,7 +103,9 @@ async def desk(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[
     kept = MemoryStore(MemoryCluster())
     await kept.commit((), (Put(keys.duty_report("main", ALERTS_DUTY), codec.dump(BOOK)),))
     anna = {deputy_common_name("anna"): frozenset([given.fingerprint])}
-    access = AccessControl(TOKEN, NAMES, frozenset(anna), fingerprints=anna, people={"Jo": 0.0})
+    access = AccessControl(
+        TOKEN, NAMES, frozenset(anna), fingerprints=anna, people={"Jo": 0.0}, node_secret=NODE_SECRET
+    )
     face = Face(view("wit", store=with_leader()))
     inbox = ReportInbox(face.now_s, getattr(request, "param", None))
     targets = OrderTargets(("web",), ("ams", "fra"), WITH_APP.workers)
@@ -211,7 +213,7 @@ async def test_a_real_browser_gets_a_certificate_of_at_most_825_days(desk: Desk)
 
 async def test_a_link_from_a_mail_needs_no_file(desk: Desk) -> None:
     question = BOOK.alerts[0].acknowledgement_id
-    link = f"/acknowledge/{sign_link(TOKEN, AckLink(question, 'Jo', WALL_S + 60))}"
+    link = f"/acknowledge/{sign_link(NODE_SECRET, AckLink(question, 'Jo', WALL_S + 60))}"
     async with browser(desk.url) as page:
         await page.goto(desk.url + link)
         assert await desk.acknowledged() is None

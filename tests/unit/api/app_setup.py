@@ -19,6 +19,7 @@ from tests.unit.api.apps import make_app
 from tests.unit.asgi import Reply, call
 from tests.unit.views import NOW_S, WALL_S, view
 
+NODE_SECRET = "what the nodes share"
 TOKEN = "a-token-of-the-cluster"
 NAMES = frozenset(("operator", "ams", "fra", "wit"))
 """The certificate names that are allowed to change something."""

@@ -45,7 +45,8 @@ def test_a_node_without_the_token_makes_links_that_its_api_accepts(tmp_path: Pat
     create_missing_secrets(tmp_path / "secrets", ("heartbeat",))
     config = parse_config(GOOD + '[people.jo]\nname = "Jo"\n')
     url = build_ack_link_maker(config, "wit", tmp_path / "secrets")("alarm", "jo", 0.0)
-    (secret,) = build_access_control(config, None, tmp_path / "secrets").link_secrets
+    secret = build_access_control(config, None, tmp_path / "secrets").node_secret
+    assert secret is not None
     assert verify_link(secret, url.partition(LINK_PATH)[2], 1.0) is not None
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.backups.staging_copy_record import EMPTY, HOME, RUN
-from flightmode.parts.staging.postgres import build_copy, chown_and_empty_directory
+from flightmode.parts.staging.postgres import build_copy
 from flightmode.process.python_module import module_argv
 
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -32,8 +32,6 @@ class StagingCopyRunner:
     async def stop(self) -> None:
         """Stop the server and its proxy, and wait until they are gone."""
         await self._close_connection()
-        # Version 0.1.0 ran the copy in this directory, and its server outlives a killed steward.
-        await asyncio.to_thread(chown_and_empty_directory.stop_server, self.room)
 
     async def remove(self) -> None:
         """Stop the copy, and delete it.  May be repeated.  Raises OSError."""

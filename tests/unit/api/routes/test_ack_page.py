@@ -21,7 +21,7 @@ from flightmode.store.alert_requests import (
 )
 from flightmode.store.port import Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.api.app_setup import TOKEN, Face
+from tests.unit.api.app_setup import NODE_SECRET, TOKEN, Face
 from tests.unit.api.apps import make_app
 from tests.unit.api.routes.ack_page_setup import ADDRESS, ALERT, BOOK, DOWN
 from tests.unit.asgi import Reply, call
@@ -45,7 +45,9 @@ class Node:
     def __init__(self, room: Path) -> None:
         self.room = room
         self.store = Etcd(MemoryCluster())
-        access = AccessControl(TOKEN, frozenset(["operator"]), frozenset(["deputy.anna"]), people={"Jo": 0.0})
+        access = AccessControl(
+            TOKEN, frozenset(["operator"]), frozenset(["deputy.anna"]), people={"Jo": 0.0}, node_secret=NODE_SECRET
+        )
         self.app = make_app(Face(), self.store, "main", access, None, StewardFiles(room))
 
     async def knows(self, book: AlertBook) -> None:
@@ -86,7 +88,7 @@ async def test_a_link_shows_the_alarm_and_its_button_acknowledges_it(node: Node)
 
 async def test_a_link_that_is_not_ours_shows_nothing(node: Node) -> None:
     await node.knows(BOOK)
-    foreign = f"/acknowledge/{sign_link('guessed', AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
+    foreign = f"/acknowledge/{sign_link(TOKEN, AckLink(ALERT.acknowledgement_id, 'Jo', WALL_S + 60))}"
     for method in ("GET", "POST"):
         for address in (foreign, ADDRESS[:-3], "/acknowledge/x"):
             refused = await node.asks(method, address)
@@ -140,7 +142,7 @@ async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(tmp_path:
     """Otherwise the alarm would continue, although the page has confirmed the acknowledgement."""
     ahead = apply_signals(AlertBook(), [DOWN], WALL_S + 180)
     question = ahead.alerts[0].acknowledgement_id
-    link = f"/acknowledge/{sign_link(TOKEN, AckLink(question, 'Jo', WALL_S + 600))}"
+    link = f"/acknowledge/{sign_link(NODE_SECRET, AckLink(question, 'Jo', WALL_S + 600))}"
     for method, path, body in (
         ("POST", "/alerts/acknowledge", {"alert": "A1"}),
         ("POST", link, None),
@@ -156,6 +158,8 @@ async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(tmp_path:
 @pytest.mark.parametrize("people", [{}, {"Jo": WALL_S - 3600}], ids=["removed", "added again"])
 async def test_the_link_of_a_removed_person_is_void(node: Node, people: dict[str, float]) -> None:
     await node.knows(BOOK)
-    app = make_app(Face(), node.store, "main", AccessControl(TOKEN, frozenset(), people=people))
+    app = make_app(
+        Face(), node.store, "main", AccessControl(TOKEN, frozenset(), people=people, node_secret=NODE_SECRET)
+    )
     assert [(await call(app, each, ADDRESS)).status for each in ("GET", "POST")] == [404, 404]
     assert await node.answer() is None

@@ -12,7 +12,7 @@ from flightmode.store.audit_log import append_audit_entries
 from flightmode.store.codec import dump
 from flightmode.store.port import Delete, Put, StoreSnapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.api.app_setup import NAMES, TOKEN
+from tests.unit.api.app_setup import NAMES, NODE_SECRET, TOKEN
 from tests.unit.api.apps import make_app
 from tests.unit.api.deputy_pauses_setup import Node
 from tests.unit.api.routes.ack_page_setup import ADDRESS, BOOK
@@ -71,7 +71,7 @@ async def test_a_deputy_s_pause_that_can_t_be_recorded_does_not_happen() -> None
 
 async def test_acknowledgements_are_recorded_once_however_they_were_made() -> None:
     node = Node()
-    access = AccessControl(TOKEN, NAMES, frozenset(["deputy.anna"]), people={"Jo": 0.0})
+    access = AccessControl(TOKEN, NAMES, frozenset(["deputy.anna"]), people={"Jo": 0.0}, node_secret=NODE_SECRET)
     node.app = make_app(node.face, node.store, "main", access)
     (alert,) = BOOK.alerts
     book = replace(BOOK, alerts=(alert, replace(alert, id="A2")))
