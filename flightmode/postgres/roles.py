@@ -108,14 +108,11 @@ async def _create_or_alter_role(
     connection: Connection, role: str, attributes: LiteralString, secret: str, *, new: bool
 ) -> None:
     made = connection.pgconn.encrypt_password(secret.encode(), role.encode(), b"scram-sha-256")
-    statement = sql.SQL("{} ROLE {} {} PASSWORD {}").format(
-        sql.SQL("CREATE" if new else "ALTER"), sql.Identifier(role), sql.SQL(attributes), sql.Literal(made.decode())
-    )
+    verb = t"CREATE" if new else t"ALTER"
+    statement = t"{verb:q} ROLE {role:i} {sql.SQL(attributes):q} PASSWORD {made.decode():l}"
     await fetch_rows(connection, statement if new else build_forced_alter_role(role, statement), within_s=_ACT_S)
     if new:
-        remark = sql.SQL("COMMENT ON ROLE {} IS {}")
-        comment = remark.format(sql.Identifier(role), sql.Literal(REMARK))
-        await fetch_rows(connection, comment, within_s=_ACT_S)
+        await fetch_rows(connection, t"COMMENT ON ROLE {role:i} IS {REMARK:l}", within_s=_ACT_S)
 
 
 def are_roles_intact(config: PostgresConfig, found: Mapping[str, str | None]) -> bool:

@@ -29,6 +29,7 @@ async def test_rows_move_with_the_settings_of_a_login_and_fire_no_trigger(machin
     node = await machine.primary()
     await _check_stored_settings(node)
     await _check_triggers(node)
+    await _check_templates(node)
 
 
 async def _check_stored_settings(node: Node) -> None:
@@ -42,6 +43,20 @@ async def _check_stored_settings(node: Node) -> None:
         for name in pairs:
             cursor = await login.execute("SELECT current_setting(%s)", (name,))
             assert await cursor.fetchall() == [(found[name],)]
+
+
+async def _check_templates(node: Node) -> None:
+    """The server reads each value and each name as it was, whatever the database has set."""
+    database = UndoDatabase(node.config, "postgres")
+    await database.query_catalogs("ALTER DATABASE postgres SET standard_conforming_strings = off")
+    async with database.connect() as session:
+        for text in ("it's", 'a"b', "back\\", "\\'; SELECT 1; --", "$$ %s $1 {x}", "two\nlines", "größe"):
+            row = t"SELECT {text} AS {text:i}, 1-{-1} AS sum, {None}::int IS NULL AS none, ARRAY[{[text, '']}] AS all"
+            expected = {text: text, "sum": 2, "none": True, "all": [text, ""]}
+            assert await session.query_value(t"SELECT to_jsonb(one) FROM ({row}) AS one") == expected
+        for unfit in (t"SELECT {b'bytes'}", t"SELECT {1:i}", t"SELECT {None:raw}", t"SELECT {'text'!r}"):
+            with pytest.raises(TypeError):
+                await session.query(unfit)
 
 
 async def _check_triggers(node: Node) -> None:

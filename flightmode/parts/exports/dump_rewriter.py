@@ -7,6 +7,7 @@ settings, and stores these settings in the database that it fills.
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
+from string.templatelib import Template
 from typing import IO, Final
 
 from flightmode.parts.exports.materialized_view_check import build_view_check
@@ -19,7 +20,8 @@ from flightmode.parts.imports.postgres.fact_types import format_name_list
 from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas, split_path
 from flightmode.parts.imports.postgres.suspend_constraints import EXACT_CONSTANTS, FRAGILE
 from flightmode.parts.imports.postgres.temporary_function_search_path import build_path_change
-from flightmode.postgres.sql.row_transfer_session import READING_TEXT, quote_literal
+from flightmode.postgres.sql.row_transfer_session import READING_TEXT
+from flightmode.postgres.sql.templates import quote_literal, render_sql
 
 _OF_STATEMENTS: Final = ("standard_conforming_strings", "search_path")
 _OF_THE_SCRIPT: Final = (*_OF_STATEMENTS, *READING_TEXT, "lc_monetary")
@@ -112,33 +114,6 @@ BEGIN IF current_setting('flightmode.missing') <> '' THEN
     current_setting('flightmode.missing');
 END IF; END
 """
-_REPORT_ROLE: Final = """
-BEGIN IF current_user <> {owner} AND current_setting('is_superuser') = 'off' THEN
-  RAISE 'All rows are loaded, but these objects give % other answers than they gave %: %',
-    current_user, {owner}, {objects};
-END IF; END
-"""
-_REFUSE_SCHEMA: Final = """
-BEGIN IF current_user <> {owner} AND (current_user = ANY (ARRAY[{schemas}]::name[])
-  OR EXISTS (SELECT FROM pg_namespace WHERE nspname = current_user))
-THEN RAISE '"$user" would mean the schema % in these objects: %. %',
-  current_user, {objects}, 'Load the file as a role whose name no schema has.';
-END IF; END
-"""
-"""It comes first: a row, an index or a view that calls such a function can fail, or be wrong."""
-_REPORT_BYPASS: Final = """
-BEGIN IF (SELECT rolbypassrls <> {bypasses} AND NOT rolsuper FROM pg_roles
-  WHERE rolname = current_user)
-THEN RAISE 'All rows are loaded, but % sees other rows than % saw, until it has %: %',
-  current_user, {owner}, {wanted}, {tables};
-END IF; END
-"""
-_REPORT_LOCALE: Final = """
-BEGIN IF {probe} <> {expected} OR current_setting('server_encoding') <> {encoding} THEN
-  RAISE 'All rows are loaded, but ORDER BY, lower() or upper() give other answers here. %',
-    'For the same ones, load the file into a database with ' || {options};
-END IF; END
-"""
 _REFRESH: Final = b"""
 DECLARE waiting text[] := ARRAY[%s]; later text[]; one text; BEGIN
   WHILE cardinality(waiting) > 0 LOOP
@@ -205,11 +180,51 @@ def _build_set_search_path(schemas: list[str]) -> str:
 
 def _format_search_path(text: str, facts: ExportFacts) -> str:
     """Keep `"$user"` only where it means the same for the role that loads the file."""
-    owner = quote_literal(facts.owner)
-    return (
-        f"CASE WHEN current_user <> {owner} AND EXISTS (SELECT FROM pg_namespace WHERE nspname IN "
-        f"(current_user, {owner})) THEN {quote_literal(join_path(facts.path))} ELSE {quote_literal(text)} END"
+    return render_sql(
+        t"CASE WHEN current_user <> {facts.owner} AND EXISTS (SELECT FROM pg_namespace WHERE nspname IN "
+        t"(current_user, {facts.owner})) THEN {join_path(facts.path)} ELSE {text} END"
     )
+
+
+def _build_schema_refusal(facts: ExportFacts) -> Template:
+    """It comes first: a row, an index or a view that calls such a function can fail, or be wrong."""
+    return t"""
+BEGIN IF current_user <> {facts.owner} AND (current_user = ANY (ARRAY[{facts.schemas}]::name[])
+  OR EXISTS (SELECT FROM pg_namespace WHERE nspname = current_user))
+THEN RAISE '"$user" would mean the schema % in these objects: %. %',
+  current_user, {format_name_list(facts.user_paths)}, 'Load the file as a role whose name no schema has.';
+END IF; END
+"""
+
+
+def _build_role_report(facts: ExportFacts) -> Template:
+    return t"""
+BEGIN IF current_user <> {facts.owner} AND current_setting('is_superuser') = 'off' THEN
+  RAISE 'All rows are loaded, but these objects give % other answers than they gave %: %',
+    current_user, {facts.owner}, {format_name_list(facts.role_readers)};
+END IF; END
+"""
+
+
+def _build_bypass_report(facts: ExportFacts) -> Template:
+    attribute = "BYPASSRLS" if facts.owner_bypasses else "NOBYPASSRLS"
+    return t"""
+BEGIN IF (SELECT rolbypassrls <> {facts.owner_bypasses} AND NOT rolsuper FROM pg_roles
+  WHERE rolname = current_user)
+THEN RAISE 'All rows are loaded, but % sees other rows than % saw, until it has %: %',
+  current_user, {facts.owner}, {attribute}, {format_name_list(facts.forced)};
+END IF; END
+"""
+
+
+def _build_locale_report(facts: ExportFacts) -> Template:
+    options = render_sql(t"ENCODING {facts.encoding} {facts.locale:raw}")
+    return t"""
+BEGIN IF {LOCALE_PROBE:raw} <> {facts.locale_probe} OR current_setting('server_encoding') <> {facts.encoding} THEN
+  RAISE 'All rows are loaded, but ORDER BY, lower() or upper() give other answers here. %',
+    'For the same ones, load the file into a database with ' || {options};
+END IF; END
+"""
 
 
 class ScriptRewriter:
@@ -317,16 +332,12 @@ class ScriptRewriter:
         facts = self._facts
         if not facts.user_paths:
             return ""
-        block = _REFUSE_SCHEMA.format(
-            owner=quote_literal(facts.owner),
-            schemas=", ".join(map(quote_literal, facts.schemas)),
-            objects=quote_literal(format_name_list(facts.user_paths)),
-        )
+        block = render_sql(_build_schema_refusal(facts))
         return _build_do_block(block.encode()).decode()
 
     def _build_session_settings(self, without: Collection[str] = _OF_THE_SCRIPT) -> str:
         values = ",\n    ".join(
-            f"({quote_literal(name)}, {quote_literal(text)})"
+            render_sql(t"({name}, {text})")
             for name, text in self._facts.settings.items()
             if can_affect_results(name) and name not in without
         )
@@ -346,22 +357,12 @@ class ScriptRewriter:
 
     def _list_sql_checks(self) -> Iterator[str]:
         """Each fails where the role or the database would give other answers."""
-        facts, owner = self._facts, quote_literal(self._facts.owner)
+        facts = self._facts
         if facts.role_readers:
-            yield _REPORT_ROLE.format(owner=owner, objects=quote_literal(format_name_list(facts.role_readers)))
+            yield render_sql(_build_role_report(facts))
         if facts.forced:
-            yield _REPORT_BYPASS.format(
-                bypasses=facts.owner_bypasses,
-                owner=owner,
-                wanted=quote_literal("BYPASSRLS" if facts.owner_bypasses else "NOBYPASSRLS"),
-                tables=quote_literal(format_name_list(facts.forced)),
-            )
-        yield _REPORT_LOCALE.format(
-            probe=LOCALE_PROBE,
-            expected=quote_literal(facts.locale_probe),
-            encoding=quote_literal(facts.encoding),
-            options=quote_literal(f"ENCODING {quote_literal(facts.encoding)} {facts.locale}"),
-        )
+            yield render_sql(_build_bypass_report(facts))
+        yield render_sql(_build_locale_report(facts))
         if facts.views:
             hashes = {name: facts.view_hashes.get(name, "") for name in facts.views}
             yield build_view_check(hashes, facts.path)
@@ -381,12 +382,12 @@ class ScriptRewriter:
         for name, text in settings.items():
             value = _format_search_path(text, self._facts) if name == "search_path" else quote_literal(text)
             is_needed = can_affect_results(name) and not is_like_c_locale(name, text)
-            values.append(f"({quote_literal(name)}, {value}, {is_needed})")
+            values.append(render_sql(t"({name}, {value:raw}, {is_needed})"))
         return _STORE_SETTINGS.format(library_calls=LIBRARY_CALLS, values=",\n    ".join(values))
 
     def _encode(self, text: str) -> bytes:
         """Our statements are in UTF-8, and those of the dump in the database's encoding."""
         if not text.isascii() and self._facts.encoding != "UTF8":
-            back = f"SET client_encoding = {quote_literal(self._facts.encoding)};\n"
+            back = render_sql(t"SET client_encoding = {self._facts.encoding};\n")
             text = f"SET client_encoding = 'UTF8';\n{text}{back}"
         return text.encode()

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas
-from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, quote_literal
+from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT
+from flightmode.postgres.sql.templates import render_sql
 
 _HASH: Final = (
     "SELECT count(*) || ' ' || coalesce(sum(('x' || left(md5(ROW(v.*)::text), 16))::bit(64)::bigint), 0) FROM {} AS v"
@@ -30,7 +31,7 @@ END
 def _build_settings(path: Sequence[str]) -> str:
     """The planner may read a function of a view's index, which needs the path."""
     wanted = EXACT_TEXT | {"search_path": join_path(list_ddl_schemas(path))}
-    calls = (f"pg_catalog.set_config('{x}', {quote_literal(text)}, true)" for x, text in wanted.items())
+    calls = (render_sql(t"pg_catalog.set_config({name}, {text}, true)") for name, text in wanted.items())
     return ", ".join(calls)
 
 
@@ -45,8 +46,5 @@ def build_hash_script(views: Sequence[str], path: Sequence[str]) -> str:
 
 def build_view_check(hashes: Mapping[str, str], path: Sequence[str]) -> str:
     """Return a block that fails if a view has another hash.  An empty hash equals none."""
-    values = ",\n    ".join(
-        f"({quote_literal(name)}, {quote_literal(_HASH.format(name))}, {quote_literal(each)})"
-        for name, each in hashes.items()
-    )
+    values = ",\n    ".join(render_sql(t"({name}, {_HASH.format(name)}, {each})") for name, each in hashes.items())
     return _REPORT.format(settings=_build_settings(path), values=values)

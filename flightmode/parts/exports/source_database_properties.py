@@ -16,7 +16,7 @@ from flightmode.parts.imports.postgres.search_path_dependents import (
     list_custom_settings,
 )
 from flightmode.parts.imports.postgres.search_path_parsing import USER, resolve_path
-from flightmode.postgres.sql.row_transfer_session import quote_literal
+from flightmode.postgres.sql.templates import render_sql
 
 _OWNER: Final = "(SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database())"
 LOCALE_PROBE: Final = """(
@@ -95,7 +95,7 @@ def _format_locale(database: Mapping[str, Any]) -> str:
         f"{provider.upper()}_LOCALE": database.get("datlocale") or database.get("daticulocale"),
         "ICU_RULES": database.get("daticurules"),
     }
-    return " ".join(f"{name} {quote_literal(text)}" for name, text in options.items() if text)
+    return " ".join(render_sql(t"{name:raw} {text}") for name, text in options.items() if text)
 
 
 def parse_facts(answer: Mapping[str, Any]) -> ExportFacts:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.sql.login import PINNED
+from flightmode.postgres.sql.templates import quote_qualified_name
 from flightmode.postgres.system.run_program import run_as_current_user
 
 _SOCKET_LINE: Final = 4
@@ -72,7 +73,7 @@ def _quote_role_for_psql(role: str) -> str:
     """Quote a role name for psql (its manual, "Meta-Commands")."""
     if re.fullmatch("[a-z_][a-z0-9_]*", role):
         return role
-    return '"' + role.replace('"', '""') + '"'
+    return quote_qualified_name(role)
 
 
 def find_postgres_cron_jobs(root: Path = Path("/")) -> list[str]:

@@ -4,23 +4,15 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
+from string.templatelib import Template
 from typing import Final
 
 from flightmode.model.text.plural import join_first_names
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import render_sql
 
 _SHOWN: Final = 10
-_POINTERS: Final = """
-WITH RECURSIVE pointer (type, is_array) AS (
-  SELECT 'oid'::regtype::oid, false
-  UNION SELECT oid, is_array OR typbasetype <> type
-  FROM pointer JOIN pg_type ON typbasetype = type OR (typelem = type AND NOT is_array)
-)
-SELECT quote_ident(attname), is_array FROM pg_attribute JOIN pointer ON type = atttypid
-WHERE attrelid = {}::regclass AND attnum > 0
-"""
-"""Lists the columns of the type `oid`, of a domain over it such as `lo`, and of their arrays."""
 ALL: Final = "SELECT oid FROM pg_largeobject_metadata"
 _DIGESTS: Final = """
 SELECT m.oid, (SELECT sum(
@@ -67,10 +59,23 @@ def _format_oid_array(numbers: Iterable[int]) -> str:
     return f"'{{{','.join(map(str, numbers))}}}'::oid[]"
 
 
+def _build_pointers_query(table: str) -> Template:
+    """Lists the columns of the type `oid`, of a domain over it such as `lo`, and of their arrays."""
+    return t"""
+WITH RECURSIVE pointer (type, is_array) AS (
+  SELECT 'oid'::regtype::oid, false
+  UNION SELECT oid, is_array OR typbasetype <> type
+  FROM pointer JOIN pg_type ON typbasetype = type OR (typelem = type AND NOT is_array)
+)
+SELECT quote_ident(attname), is_array FROM pg_attribute JOIN pointer ON type = atttypid
+WHERE attrelid = {table}::regclass AND attnum > 0
+"""
+
+
 async def find_referenced(old: DataSession, table: str, rows: str) -> set[int]:
     """Return the large objects that some rows point to.  `rows` has the columns of `table`."""
     found = set[int]()
-    for column, is_array in await old.query(_POINTERS.format(quote_literal(table))):
+    for column, is_array in await old.query(_build_pointers_query(table)):
         value = f"unnest({column})" if is_array else column
         found.update(await old.query_column(f"{ALL} WHERE oid IN (SELECT {value} FROM {rows})"))
     return found
@@ -95,7 +100,7 @@ async def export_missing_objects(
     if not by_owner:
         return LargeObjects(file)
     pages = f"SELECT * FROM pg_largeobject WHERE loid = ANY ({gone})"
-    await old.query(f"COPY ({pages}) TO {quote_literal(file)}")
+    await old.query(t"COPY ({pages:raw}) TO {file}")
     comments, grants = [await old.query_column(each.format(gone)) for each in (_COMMENTS, _GRANTS)]
     return LargeObjects(file, dict(by_owner), tuple(comments), tuple(grants))
 
@@ -112,5 +117,5 @@ async def create_large_objects(restorer: Restorer, objects: LargeObjects) -> Non
         await restorer.run_privileged(create, role=owner if await restorer.find_role(owner) else None)
     if objects.by_owner:
         is_new = f"loid <> ALL ({_format_oid_array(there)})"
-        fill = f"COPY pg_largeobject FROM {quote_literal(objects.file)} WHERE {is_new}"
+        fill = render_sql(t"COPY pg_largeobject FROM {objects.file} WHERE {is_new:raw}")
         await restorer.run_privileged(fill, *objects.comments)

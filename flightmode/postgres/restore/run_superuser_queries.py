@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from string.templatelib import Template
 from typing import Any, Final, LiteralString
 
 from psycopg import sql
@@ -11,7 +12,8 @@ from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, local_connection, no_event_trigger_options
 from flightmode.postgres.sql.lenient_text_decoding import encoding_of
 from flightmode.postgres.sql.login import connect
-from flightmode.postgres.sql.row_transfer_session import DataSession, build_encoding_error, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession, build_encoding_error
+from flightmode.postgres.sql.templates import render_sql
 
 _CONNECT_S: Final = 60.0
 _HIDE: Final = """
@@ -20,13 +22,6 @@ DELETE FROM pg_statistic_ext WHERE stxexprs IS NOT NULL;
 UPDATE pg_constraint SET contype = 't' WHERE contypid <> 0 AND contype = 'c';
 SET LOCAL constraint_exclusion = off
 """
-PARTS: Final = """
-WITH RECURSIVE part (oid) AS (
-  SELECT {}::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN part ON inhparent = part.oid
-)
-SELECT oid, oid::regclass::text, relkind FROM part JOIN pg_class USING (oid)
-"""
-"""Lists a table with its partitions and children."""
 
 
 async def connect_as_superuser(config: PostgresConfig, database: str) -> Connection:
@@ -58,10 +53,20 @@ async def hide_user_code(session: DataSession) -> AsyncIterator[None]:
         yield
 
 
+def build_parts_query(table: str) -> Template:
+    """Lists a table with its partitions and children."""
+    return t"""
+WITH RECURSIVE part (oid) AS (
+  SELECT {table}::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN part ON inhparent = part.oid
+)
+SELECT oid, oid::regclass::text, relkind FROM part JOIN pg_class USING (oid)
+"""
+
+
 async def build_all_rows_query(session: DataSession, table: str, columns: Sequence[str]) -> str:
     """Return a subquery with the rows of a table, its partitions and its children."""
     listed = ", ".join(columns)
-    parts = await session.query(PARTS.format(quote_literal(table)))
+    parts = await session.query(build_parts_query(table))
     sources = [f"ONLY {name}" for _, name, kind in parts if kind == "r"]
     sources = sources or [f"(SELECT (NULL::{table}).*) AS nothing WHERE false"]
     return f"({' UNION ALL '.join(f'SELECT {listed} FROM {each}' for each in sources)})"
@@ -69,7 +74,7 @@ async def build_all_rows_query(session: DataSession, table: str, columns: Sequen
 
 def relation_oid_sql(name: str) -> str:
     """Return an expression for the OID of `schema.name`.  It needs no right on the schema."""
-    parts = f"(parse_ident({quote_literal(name)}))"
+    parts = render_sql(t"(parse_ident({name}))")
     return (
         "(SELECT r.oid FROM pg_class AS r JOIN pg_namespace AS s ON s.oid = r.relnamespace "
         f"WHERE s.nspname = {parts}[1]::name AND r.relname = {parts}[2]::name)"

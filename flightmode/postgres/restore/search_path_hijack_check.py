@@ -5,49 +5,17 @@ add a function, an operator or a view that fits better, and drop it again before
 """
 
 from collections.abc import Sequence
+from string.templatelib import Template
 from typing import Final
 
 from flightmode.postgres.restore.find_risky_type_owners import INCOMPLETE
 from flightmode.postgres.settings import RESTORER
 from flightmode.postgres.sql.function_owners_query import BUILDS_NAMES, RESOLVED
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
 
 LOCK_LIMIT: Final = "SELECT FROM pg_database WHERE datname = current_database() FOR UPDATE"
 """It keeps the database's owner from raising the connection limit again."""
 
-_CREATOR: Final = rf"""
-WITH function AS (
-  SELECT p.oid, proowner, lanname, CASE WHEN prosqlbody IS NULL THEN lower(prosrc) END AS body, (
-    SELECT substr(one, 13) FROM unnest(proconfig) AS one WHERE starts_with(one, 'search_path=')
-  ) AS path
-  FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
-  WHERE p.oid = ANY (ARRAY{{functions}}::oid[]) AND lanname NOT IN ('c', 'internal')
-), searched (function, schema) AS (
-  SELECT oid, unnest(CASE item WHEN '$user'
-    THEN ARRAY['{RESTORER}', pg_get_userbyid(proowner)] ELSE ARRAY[item::name] END)
-  FROM function, regexp_matches(coalesce(path, CASE WHEN body IS NOT NULL THEN {{path}} END),
-      '"((?:[^"]|"")*)"|([^\s,]+)', 'g') AS found,
-    coalesce(replace(found[1], '""', '"'), lower(found[2])) AS item
-  WHERE item <> '' AND EXISTS (SELECT FROM function WHERE body IS NOT NULL)
-  UNION SELECT f.oid, nspname FROM function AS f, pg_namespace, lower(nspname) AS name
-  WHERE name = ANY (regexp_split_to_array(body, '\W+'))
-    OR name ~ '\W' AND strpos(replace(body, '""', '"'), name) > 0
-    OR body IS NOT NULL AND {BUILDS_NAMES}
-), creator AS (
-  SELECT function, schema, who, n.oid IS NULL AS is_missing
-  FROM searched LEFT JOIN pg_namespace AS n ON nspname = schema
-  JOIN pg_database ON datname = current_database(), LATERAL (
-    SELECT coalesce(nspowner, datdba) UNION SELECT grantee
-    FROM aclexplode(CASE WHEN n.oid IS NULL THEN datacl ELSE nspacl END)
-    WHERE privilege_type = 'CREATE') AS may (who)
-  WHERE schema !~ '^pg_'
-)
-SELECT function::regprocedure::text, quote_ident(schema), r.oid::regrole::text
-FROM creator JOIN pg_roles AS r ON r.oid = {RESOLVED.format("who")}
-  OR who = 0 AND r.oid >= 16384 AND NOT starts_with(rolname, 'flightmode_')
-WHERE NOT rolsuper AND rolname <> '{RESTORER}' ORDER BY is_missing, 1, 2, 3 LIMIT 1
-"""
-"""A schema counts if it is in the path or in the body.  If it is missing, it can be created."""
 _IS_CLOSED: Final = "SELECT datconnlimit = 0 FROM pg_database WHERE datname = current_database()"
 _LOGS_IN: Final = """
 SELECT true FROM pg_locks JOIN pg_database AS d ON (classid, objid) = (d.tableoid, d.oid)
@@ -60,12 +28,48 @@ UNION ALL SELECT true FROM pg_prepared_xacts WHERE database = current_database()
 """
 
 
+def _build_creator_query(functions: list[int], path: str) -> Template:
+    """A schema counts if it is in the path or in the body.  If it is missing, it can be created."""
+    return rt"""
+WITH function AS (
+  SELECT p.oid, proowner, lanname, CASE WHEN prosqlbody IS NULL THEN lower(prosrc) END AS body, (
+    SELECT substr(one, 13) FROM unnest(proconfig) AS one WHERE starts_with(one, 'search_path=')
+  ) AS path
+  FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
+  WHERE p.oid = ANY (ARRAY[{functions}]::oid[]) AND lanname NOT IN ('c', 'internal')
+), searched (function, schema) AS (
+  SELECT oid, unnest(CASE item WHEN '$user'
+    THEN ARRAY[{RESTORER}, pg_get_userbyid(proowner)] ELSE ARRAY[item::name] END)
+  FROM function, regexp_matches(coalesce(path, CASE WHEN body IS NOT NULL THEN {path} END),
+      '"((?:[^"]|"")*)"|([^\s,]+)', 'g') AS found,
+    coalesce(replace(found[1], '""', '"'), lower(found[2])) AS item
+  WHERE item <> '' AND EXISTS (SELECT FROM function WHERE body IS NOT NULL)
+  UNION SELECT f.oid, nspname FROM function AS f, pg_namespace, lower(nspname) AS name
+  WHERE name = ANY (regexp_split_to_array(body, '\W+'))
+    OR name ~ '\W' AND strpos(replace(body, '""', '"'), name) > 0
+    OR body IS NOT NULL AND {BUILDS_NAMES:raw}
+), creator AS (
+  SELECT function, schema, who, n.oid IS NULL AS is_missing
+  FROM searched LEFT JOIN pg_namespace AS n ON nspname = schema
+  JOIN pg_database ON datname = current_database(), LATERAL (
+    SELECT coalesce(nspowner, datdba) UNION SELECT grantee
+    FROM aclexplode(CASE WHEN n.oid IS NULL THEN datacl ELSE nspacl END)
+    WHERE privilege_type = 'CREATE') AS may (who)
+  WHERE schema !~ '^pg_'
+)
+SELECT function::regprocedure::text, quote_ident(schema), r.oid::regrole::text
+FROM creator JOIN pg_roles AS r ON r.oid = {RESOLVED.format("who"):raw}
+  OR who = 0 AND r.oid >= 16384 AND NOT starts_with(rolname, 'flightmode_')
+WHERE NOT rolsuper AND rolname <> {RESTORER} ORDER BY is_missing, 1, 2, 3 LIMIT 1
+"""
+
+
 async def find_writable_schema(session: DataSession, functions: Sequence[int], path: str) -> str | None:
     """Return the reason to refuse these functions all data, if there is one.
 
     `path` is for those that have no search_path of their own.
     """
-    query = _CREATOR.format(functions=list(functions), path=quote_literal(path))
+    query = _build_creator_query(list(functions), path)
     for function, schema, role in await session.query(query) if functions else ():
         return (
             f"a superuser's table calls the function {function}, which may look for names in the "

@@ -2,10 +2,7 @@
 
 from dataclasses import dataclass
 
-
-def quote_qualified_name(*names: str) -> str:
-    """Quote the names as a qualified SQL identifier."""
-    return ".".join('"' + each.replace('"', '""') + '"' for each in names)
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 
 @dataclass(frozen=True, slots=True)

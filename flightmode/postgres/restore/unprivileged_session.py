@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
+from string.templatelib import Template
 from typing import Any, Final
 
 import psycopg
@@ -42,7 +43,8 @@ from flightmode.postgres.restore.user_code_privilege_guard import (
 )
 from flightmode.postgres.settings import RESTORER, PostgresConfig
 from flightmode.postgres.sql.function_owners_query import RESOLVED
-from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import EXACT_TEXT, DataSession
+from flightmode.postgres.sql.templates import Statement, quote_literal, render_sql
 from flightmode.postgres.sql.temporary_role import TemporaryRole
 
 _log = structlog.get_logger("postgres.restore")
@@ -52,10 +54,6 @@ CHECK_AT_ONCE: Final = "SET CONSTRAINTS ALL IMMEDIATE"
 _BLOCK_BYTES: Final = 1 << 20
 _TRIGGERS_OFF: Final = f"ALTER ROLE {RESTORER} SET session_replication_role = replica"
 """The rows already hold what the triggers did."""
-_ROLE: Final = f"""
-SELECT oid::regrole::text, rolsuper FROM pg_roles, to_regrole({{}}) AS wanted
-WHERE oid = {RESOLVED.format("wanted")}
-"""
 _RELATIONS: Final = """
 SELECT oid::regclass::text, relowner::regrole::text, relnamespace::regnamespace::text,
   relrowsecurity, relforcerowsecurity, oid
@@ -79,21 +77,34 @@ SELECT 'EXECUTE ON FUNCTION ' || oid::regprocedure::text FROM pg_proc AS p
 WHERE oid >= 16384 AND prokind = 'f' AND NOT has_function_privilege(oid, 'EXECUTE')
   AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))
 """
-_HAS_OWN_PATH: Final = """
-SELECT true FROM pg_db_role_setting, unnest(setconfig) AS one, pg_database AS d
-WHERE datname = current_database() AND setdatabase IN (0, d.oid) AND setrole = {}::regrole
-  AND starts_with(one, 'search_path=') AND NOT pg_has_role(datdba, setrole, 'USAGE')
-"""
-"""The database's owner can't choose which functions the sessions of such a role call."""
-_OTHER_OWNERS: Final = """
-SELECT true FROM pg_shdepend JOIN pg_roles AS r ON r.oid = refobjid
-WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND deptype = 'o'
-  AND NOT rolsuper AND r.oid <> ALL (ARRAY[{}]::regrole[]::oid[]) LIMIT 1
-"""
 _OWNED: Final = f"""
 SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend, pg_identify_object(classid, objid, 0)
 WHERE (refobjid, deptype) = ('{RESTORER}'::regrole, 'o') AND coalesce(schema, '') !~ '^pg_temp'
   AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+"""
+
+
+def _build_role_query(role: str) -> Template:
+    return t"""
+SELECT oid::regrole::text, rolsuper FROM pg_roles, to_regrole({role}) AS wanted
+WHERE oid = {RESOLVED.format("wanted"):raw}
+"""
+
+
+def _build_own_path_query(role: str) -> Template:
+    """The database's owner can't choose which functions the sessions of such a role call."""
+    return t"""
+SELECT true FROM pg_db_role_setting, unnest(setconfig) AS one, pg_database AS d
+WHERE datname = current_database() AND setdatabase IN (0, d.oid) AND setrole = {role}::regrole
+  AND starts_with(one, 'search_path=') AND NOT pg_has_role(datdba, setrole, 'USAGE')
+"""
+
+
+def _build_other_owners_query(roles: tuple[str, ...]) -> Template:
+    return t"""
+SELECT true FROM pg_shdepend JOIN pg_roles AS r ON r.oid = refobjid
+WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND deptype = 'o'
+  AND NOT rolsuper AND r.oid <> ALL (ARRAY[{roles}]::regrole[]::oid[]) LIMIT 1
 """
 
 
@@ -114,23 +125,25 @@ class Restorer:
     async def find_role(self, name: str) -> OwnerRole | None:
         """Look up a role by its quoted name.  None if it was dropped."""
         if name not in self._owners:
-            found = await self._superuser.query(_ROLE.format(quote_literal(name)))
+            found = await self._superuser.query(_build_role_query(name))
             self._owners[name] = OwnerRole(*found[0]) if found else None
         return self._owners[name]
 
-    async def run_privileged(self, *statements: str, role: str | None = None) -> None:
+    async def run_privileged(self, *statements: Statement, role: str | None = None) -> None:
         """Run statements as the superuser, or as `role`.  They must evaluate no user's code."""
         if not statements:
             return
         name = f"{self._schema}.call_{next(self._calls)}()"
         body = (
             f"BEGIN IF session_user <> '{RESTORER}' THEN RAISE insufficient_privilege; END IF; "
-            + "".join(f"EXECUTE {quote_literal(each)}; " for each in statements)
+            + "".join(render_sql(t"EXECUTE {render_sql(statement)}; ") for statement in statements)
             + "END"
         )
         await self._superuser.query(
-            f"CREATE FUNCTION {name} RETURNS void LANGUAGE plpgsql SECURITY DEFINER "
-            f"SET search_path = pg_catalog, pg_temp AS {quote_literal(body)}; "
+            render_sql(
+                t"CREATE FUNCTION {name:raw} RETURNS void LANGUAGE plpgsql SECURITY DEFINER "
+                t"SET search_path = pg_catalog, pg_temp AS {body}; "
+            )
             + (f"ALTER FUNCTION {name} OWNER TO {role}; " if role else "")
             + f"GRANT EXECUTE ON FUNCTION {name} TO {RESTORER}"
         )
@@ -198,7 +211,7 @@ class Restorer:
     async def _check_added_code(self, rights: StatementRights, known: frozenset[str]) -> None:
         """Look again, because a name may have got a new meaning.  An owner alone gains nothing."""
         has_others = self._exposure.roles - self._roles or rights.reads or rights.references
-        others = _OTHER_OWNERS.format(", ".join(map(quote_literal, (RESTORER, *self._roles))))
+        others = _build_other_owners_query((RESTORER, *self._roles))
         if (has_others and self._roles != ALL_DATA) or await self.session.query_value(others):
             # The code that our own definition has added need not have run.
             used = replace(rights, alters=()) if rights.creates_in else rights
@@ -284,11 +297,11 @@ class Restorer:
         """The database's owner counts.  If that is a superuser, the object's owner counts."""
         if owner not in self._settings:
             of_database = await self.find_role("pg_database_owner")
-            name = owner and await self.session.query_value(f"SELECT (parse_ident({quote_literal(owner)}))[1]")
+            name = owner and await self.session.query_value(t"SELECT (parse_ident({owner}))[1]")
             own = await self.session.read_role_settings(name)
             if owner and not (of_database and of_database.is_superuser):
                 path, own = own["search_path"], await self.session.read_role_settings()
-                if await self.session.query_value(_HAS_OWN_PATH.format(quote_literal(owner))):
+                if await self.session.query_value(_build_own_path_query(owner)):
                     own["search_path"] = path
             self._settings[owner] = own
         return self._settings[owner]
@@ -363,8 +376,8 @@ class Restorer:
         for what, kind, name in wanted:
             found = {
                 "TABLE": relation_oid_sql(name),
-                "SCHEMA": f"to_regnamespace({quote_literal(name)})::oid",
-                "TABLESPACE": f"(parse_ident({quote_literal(name)}))[1]",
+                "SCHEMA": render_sql(t"to_regnamespace({name})::oid"),
+                "TABLESPACE": render_sql(t"(parse_ident({name}))[1]"),
             }[kind]
             grant = quote_literal(f"{what} ON {kind} {name}")
             queries.append(f"SELECT {grant} WHERE NOT has_{kind}_privilege({found}, '{what}')")

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from string.templatelib import Template
 from typing import Final
 
 import psycopg
@@ -11,26 +12,9 @@ from flightmode.postgres.restore.choose_executing_role import CodeExposure, Stat
 from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
 from flightmode.postgres.settings import RESTORER
 from flightmode.postgres.sql.function_owners_query import build_code_owner_query
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_literal, render_sql
 
-_START: Final = """
-SELECT tableoid, oid, relowner FROM pg_class WHERE oid = ANY (ARRAY[{relations}]::oid[])
-UNION ALL SELECT 'pg_type'::regclass, atttypid, relowner
-FROM pg_attribute JOIN pg_class AS c ON c.oid = attrelid
-WHERE {uses_keys} AND c.oid = ANY (ARRAY[{relations}]::oid[]) AND atttypid >= 16384 AND (
-  EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND attnum = ANY (indkey))
-  OR EXISTS (SELECT FROM pg_constraint
-    WHERE conrelid = c.oid AND contype = 'f' AND attnum = ANY (conkey)))
-UNION ALL SELECT class, id, coalesce(to_regrole({owner})::oid, owner) FROM (
-  SELECT tableoid, oid, proowner, pronamespace, quote_ident(proname) FROM pg_proc
-  WHERE oid >= 16384 AND (provolatile = 'i' OR {validates})
-  UNION ALL SELECT tableoid, oid, typowner, typnamespace, quote_ident(typname) FROM pg_type
-  WHERE oid >= 16384
-  UNION ALL SELECT tableoid, oid, oprowner, oprnamespace, oprname::text FROM pg_operator
-  WHERE oid >= 16384
-) AS named (class, id, owner, schema, name)
-WHERE {has_names} AND schema::regnamespace || '.' || name = ANY (ARRAY[{names}]::text[])
-"""
 _FOUND: Final = """
 SELECT 'owner', role::regrole::text FROM code_owner
 UNION ALL SELECT 'pathless', function::text FROM pathless
@@ -57,43 +41,6 @@ WHERE oid = ANY (ARRAY[{{}}]::oid[]) AND relkind IN ('r', 'p') AND oid NOT IN (
 """
 """The stronger lock also keeps new indexes, statistics and partitions away.  It blocks no reader
 and no writer, but it would wait for a VACUUM.  An owner alone has nothing to gain."""
-_BEHIND_SCHEMA: Final = """
-SELECT format('a check, a type or another object can call code of the role %1$s, which would get '
-  'to use the schema %2$s. To allow it: GRANT USAGE ON SCHEMA %2$s TO %1$s', who, place)
-FROM unnest(ARRAY[{owners}]::regrole[]) AS who, unnest(ARRAY[{schemas}]::text[]) AS name,
-  to_regnamespace(name) AS place
-WHERE NOT has_schema_privilege(who::oid, place::oid, 'USAGE') AND (EXISTS (
-  SELECT FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
-  WHERE pronamespace = place AND (prosecdef OR NOT lanpltrusted AND provolatile = 'v')
-    AND NOT pg_has_role(who::oid, proowner, 'USAGE')
-    AND has_function_privilege(who::oid, p.oid, 'EXECUTE')
-) OR EXISTS (
-  SELECT FROM pg_class AS c WHERE relnamespace = place
-    AND NOT pg_has_role(who::oid, relowner, 'USAGE') AND CASE relkind
-      WHEN 'S' THEN has_sequence_privilege(who::oid, c.oid, 'USAGE, SELECT, UPDATE')
-      WHEN 'i' THEN false WHEN 'I' THEN false WHEN 'c' THEN false
-      ELSE has_any_column_privilege(who::oid, c.oid, 'SELECT, INSERT, UPDATE')
-        OR has_table_privilege(who::oid, c.oid, 'DELETE, TRUNCATE, TRIGGER') END))
-"""
-"""Finds a schema that is all that keeps a role from other roles' objects."""
-_SIDE_EFFECTS: Final = f"""
-WITH owner (who) AS (SELECT unnest(ARRAY[{{owners}}]::regrole[])::oid)
-SELECT 'written to ' || c.oid::regclass || ', whose triggers and rules are off in a restore'
-FROM owner, pg_locks JOIN pg_class AS c ON c.oid = relation
-JOIN pg_class AS top ON top.oid = coalesce(pg_partition_root(c.oid)::oid, c.oid)
-WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND (c.relhastriggers OR c.relhasrules)
-  AND NOT pg_has_role(who, c.relowner, 'USAGE') AND NOT pg_has_role(who, top.relowner, 'USAGE')
-UNION SELECT 'put ' || pg_describe_object(classid, objid, 0) || ' into a schema that is not its own'
-FROM owner, to_regnamespace({{schema}}) AS place, pg_depend AS d
-WHERE NOT has_schema_privilege(who, place::oid, 'CREATE')
-  AND (refclassid, refobjid) = ('pg_namespace'::regclass, place::oid)
-  AND NOT EXISTS (SELECT FROM pg_depend AS e
-    WHERE (e.classid, e.objid, e.objsubid, e.deptype) = (d.classid, d.objid, 0, 'i')
-      AND (e.refclassid, e.refobjid) <> (d.classid, d.objid))
-  AND (classid, objid) NOT IN (SELECT classid, objid FROM pg_shdepend
-    WHERE (refobjid, deptype) = ('{RESTORER}'::regrole, 'o'))
-"""
-"""Lists what the session can do, and these roles can't.  A write leaves its lock until the end."""
 
 
 class RightsRefused(psycopg.DatabaseError):
@@ -131,20 +78,34 @@ async def list_lock_statements(session: DataSession, rights: StatementRights) ->
     return await session.query_column(_UNLOCKED.format(", ".join(map(relation_oid_sql, rights.relations))))
 
 
+def _build_start_query(rights: StatementRights, relations: str, *, uses_keys: bool) -> Template:
+    return t"""
+SELECT tableoid, oid, relowner FROM pg_class WHERE oid = ANY (ARRAY[{relations:raw}]::oid[])
+UNION ALL SELECT 'pg_type'::regclass, atttypid, relowner
+FROM pg_attribute JOIN pg_class AS c ON c.oid = attrelid
+WHERE {uses_keys} AND c.oid = ANY (ARRAY[{relations:raw}]::oid[]) AND atttypid >= 16384 AND (
+  EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND attnum = ANY (indkey))
+  OR EXISTS (SELECT FROM pg_constraint
+    WHERE conrelid = c.oid AND contype = 'f' AND attnum = ANY (conkey)))
+UNION ALL SELECT class, id, coalesce(to_regrole({rights.owner or None})::oid, owner) FROM (
+  SELECT tableoid, oid, proowner, pronamespace, quote_ident(proname) FROM pg_proc
+  WHERE oid >= 16384 AND (provolatile = 'i' OR {rights.validates})
+  UNION ALL SELECT tableoid, oid, typowner, typnamespace, quote_ident(typname) FROM pg_type
+  WHERE oid >= 16384
+  UNION ALL SELECT tableoid, oid, oprowner, oprnamespace, oprname::text FROM pg_operator
+  WHERE oid >= 16384
+) AS named (class, id, owner, schema, name)
+WHERE {bool(rights.evaluates)} AND schema::regnamespace || '.' || name = ANY (ARRAY[{[*rights.evaluates]}]::text[])
+"""
+
+
 async def find_user_code(session: DataSession, rights: StatementRights) -> UserCode:
     """Look at the catalogs as they are now."""
     if not rights.relations and not rights.evaluates:
         return UserCode(frozenset(), [], [], [])
     uses_keys = bool(rights.references or rights.reads) and not rights.changes
     relations = ", ".join(map(relation_oid_sql, rights.relations))
-    start = _START.format(
-        uses_keys=uses_keys,
-        relations=relations,
-        owner=quote_literal(rights.owner) if rights.owner else "NULL",
-        validates=rights.validates,
-        has_names=bool(rights.evaluates),
-        names=", ".join(map(quote_literal, rights.evaluates)),
-    )
+    start = render_sql(_build_start_query(rights, relations, uses_keys=uses_keys))
     wanted = _FOUND.format(uses_keys=uses_keys, relations=relations)
     found = await session.query(build_code_owner_query(start, writes=True) + wanted)
     return UserCode(
@@ -159,28 +120,71 @@ async def check_exposure(session: DataSession, exposure: CodeExposure) -> None:
     """Raise RightsRefused unless each owner of code has all that the code could reach."""
     questions = []
     for owner in sorted(exposure.code_owners):
-        who = f"{quote_literal(owner)}::regrole::oid"
+        who = render_sql(t"{owner}::regrole::oid")
         told = f"a check, a type or another object can call code of the role {owner}, which would"
         for role in sorted(exposure.roles - {owner}):
             text = (
                 f"{told} get the rights of the role {role}. Give these tables, and the functions "
                 "and types that they use, to one owner. Or restore each owner's tables separately"
             )
-            questions.append((text, f"pg_has_role({who}, {quote_literal(role)}::regrole::oid, 'USAGE')"))
+            questions.append((text, render_sql(t"pg_has_role({who:raw}, {role}::regrole::oid, 'USAGE')")))
         for table in sorted(exposure.tables):
             text = f"{told} get to read {table}. To allow it: GRANT SELECT ON {table} TO {owner}"
             questions.append((text, f"has_table_privilege({who}, {relation_oid_sql(table)}, 'SELECT')"))
-    asked = " UNION ALL ".join(f"SELECT {quote_literal(text)} WHERE NOT {has}" for text, has in questions)
+    asked = " UNION ALL ".join(render_sql(t"SELECT {text} WHERE NOT {has:raw}") for text, has in questions)
     if asked and (refusal := await session.query_value(asked)):
         raise RightsRefused(refusal)
 
 
+def _build_behind_schema_query(owners: list[str], schemas: list[str]) -> Template:
+    """Finds a schema that is all that keeps a role from other roles' objects."""
+    return t"""
+SELECT format('a check, a type or another object can call code of the role %1$s, which would get '
+  'to use the schema %2$s. To allow it: GRANT USAGE ON SCHEMA %2$s TO %1$s', who, place)
+FROM unnest(ARRAY[{owners}]::regrole[]) AS who, unnest(ARRAY[{schemas}]::text[]) AS name,
+  to_regnamespace(name) AS place
+WHERE NOT has_schema_privilege(who::oid, place::oid, 'USAGE') AND (EXISTS (
+  SELECT FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
+  WHERE pronamespace = place AND (prosecdef OR NOT lanpltrusted AND provolatile = 'v')
+    AND NOT pg_has_role(who::oid, proowner, 'USAGE')
+    AND has_function_privilege(who::oid, p.oid, 'EXECUTE')
+) OR EXISTS (
+  SELECT FROM pg_class AS c WHERE relnamespace = place
+    AND NOT pg_has_role(who::oid, relowner, 'USAGE') AND CASE relkind
+      WHEN 'S' THEN has_sequence_privilege(who::oid, c.oid, 'USAGE, SELECT, UPDATE')
+      WHEN 'i' THEN false WHEN 'I' THEN false WHEN 'c' THEN false
+      ELSE has_any_column_privilege(who::oid, c.oid, 'SELECT, INSERT, UPDATE')
+        OR has_table_privilege(who::oid, c.oid, 'DELETE, TRUNCATE, TRIGGER') END))
+"""
+
+
 async def check_schema_privileges(session: DataSession, owners: Collection[str], schemas: Collection[str]) -> None:
     """Raise RightsRefused if the use of these schemas would give the code of `owners` a right."""
-    if owners and schemas:
-        roles, names = (", ".join(map(quote_literal, sorted(each))) for each in (owners, schemas))
-        if refusal := await session.query_value(_BEHIND_SCHEMA.format(owners=roles, schemas=names)):
-            raise RightsRefused(refusal)
+    if not owners or not schemas:
+        return
+    if refusal := await session.query_value(_build_behind_schema_query(sorted(owners), sorted(schemas))):
+        raise RightsRefused(refusal)
+
+
+def _build_side_effects_query(owners: list[str], schema: str | None) -> Template:
+    """Lists what the session can do, and these roles can't.  A write leaves its lock until the end."""
+    return t"""
+WITH owner (who) AS (SELECT unnest(ARRAY[{owners}]::regrole[])::oid)
+SELECT 'written to ' || c.oid::regclass || ', whose triggers and rules are off in a restore'
+FROM owner, pg_locks JOIN pg_class AS c ON c.oid = relation
+JOIN pg_class AS top ON top.oid = coalesce(pg_partition_root(c.oid)::oid, c.oid)
+WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND (c.relhastriggers OR c.relhasrules)
+  AND NOT pg_has_role(who, c.relowner, 'USAGE') AND NOT pg_has_role(who, top.relowner, 'USAGE')
+UNION SELECT 'put ' || pg_describe_object(classid, objid, 0) || ' into a schema that is not its own'
+FROM owner, to_regnamespace({schema}) AS place, pg_depend AS d
+WHERE NOT has_schema_privilege(who, place::oid, 'CREATE')
+  AND (refclassid, refobjid) = ('pg_namespace'::regclass, place::oid)
+  AND NOT EXISTS (SELECT FROM pg_depend AS e
+    WHERE (e.classid, e.objid, e.objsubid, e.deptype) = (d.classid, d.objid, 0, 'i')
+      AND (e.refclassid, e.refobjid) <> (d.classid, d.objid))
+  AND (classid, objid) NOT IN (SELECT classid, objid FROM pg_shdepend
+    WHERE (refobjid, deptype) = ({RESTORER}::regrole, 'o'))
+"""
 
 
 @asynccontextmanager
@@ -189,8 +193,7 @@ async def forbid_side_effects(session: DataSession, owners: Collection[str], sch
 
     The session fires no triggers, and may create objects in `schema`.  The caller rolls back.
     """
-    roles = ", ".join(map(quote_literal, owners))
-    query = _SIDE_EFFECTS.format(owners=roles, schema=quote_literal(schema) if schema else "NULL")
+    query = _build_side_effects_query([*owners], schema or None)
     before = {*await session.query_column(query)} if owners else set()
     yield
     if owners and (done := {*await session.query_column(query)} - before):

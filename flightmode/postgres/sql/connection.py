@@ -10,6 +10,7 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from string.templatelib import Template
 from typing import Any, Final, LiteralString
 
 import psycopg
@@ -23,6 +24,7 @@ from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, is_temporary_ref
 from flightmode.postgres.system.uncancellable_thread_work import wait_despite_cancel
 
 Connection = AsyncConnection[tuple[Any, ...]]
+type Query = LiteralString | Template | sql.Composed
 
 _OPTIONS: Final = (
     f"{PINNED} -c statement_timeout=0 -c lock_timeout=0 "
@@ -144,7 +146,7 @@ async def local_connection(
 
 
 async def fetch_rows(
-    connection: Connection, query: LiteralString | sql.Composed, values: tuple[Any, ...] = (), *, within_s: float | None
+    connection: Connection, query: Query, values: tuple[Any, ...] = (), *, within_s: float | None
 ) -> list[tuple[Any, ...]]:
     """Run a query and return its rows.  After a timeout the connection is unusable.
 
@@ -167,7 +169,7 @@ async def fetch_rows(
 
 async def run_idempotent_ddl(
     connection: Connection,
-    query: LiteralString | sql.Composed,
+    query: Query,
     values: tuple[Any, ...] = (),
     *,
     done: str,
@@ -184,10 +186,11 @@ async def run_idempotent_ddl(
             raise
 
 
-async def _execute_and_fetch(
-    connection: Connection, query: LiteralString | sql.Composed, values: tuple[Any, ...]
-) -> list[tuple[Any, ...]]:
-    cursor = await connection.execute(query, values or None)
+async def _execute_and_fetch(connection: Connection, query: Query, values: tuple[Any, ...]) -> list[tuple[Any, ...]]:
+    if isinstance(query, Template):
+        cursor = await connection.execute(query)
+    else:
+        cursor = await connection.execute(query, values or None)
     return await cursor.fetchall() if cursor.description else []
 
 

@@ -4,6 +4,7 @@ Every role may change its own password.  While that transaction is open, nobody 
 could keep the stolen password that way.
 """
 
+from string.templatelib import Template
 from typing import Final
 
 from psycopg import sql
@@ -32,6 +33,7 @@ END
 """`internal_error` is "tuple concurrently updated": the other transaction has committed."""
 
 
-def build_forced_alter_role(role: str, statement: sql.Composed) -> sql.Composed:
+def build_forced_alter_role(role: str, statement: Template) -> Template:
     """Wrap an ALTER ROLE, so that it ends the role's own sessions that hold it up."""
-    return sql.SQL("DO {}").format(sql.SQL(_FORCE).format(statement=statement.as_string(), role=role).as_string())
+    body = sql.SQL(_FORCE).format(statement=sql.as_string(statement), role=role)
+    return t"DO {body.as_string():l}"

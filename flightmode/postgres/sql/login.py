@@ -8,7 +8,7 @@ So the sessions of the superuser and of our other lasting roles always get `PINN
 import asyncio
 from typing import Any, Final
 
-from psycopg import AsyncConnection, pq, sql
+from psycopg import AsyncConnection, pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.errors import ServerRefusedConnection
@@ -81,7 +81,7 @@ async def _use_database_encoding(link: Connection) -> Connection:
     try:
         own = link.pgconn.parameter_status(b"server_encoding")
         if own is not None and own != link.pgconn.parameter_status(b"client_encoding"):
-            await link.execute(sql.SQL("SET client_encoding = {}").format(own.decode()))
+            await link.execute(t"SET client_encoding = {own.decode():l}")
         return use_lenient_decoding(link)
     except BaseException:
         await link.close()

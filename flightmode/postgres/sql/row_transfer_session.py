@@ -8,6 +8,7 @@ import re
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
+from string.templatelib import Template
 from typing import Any, Final, Self
 
 import psycopg
@@ -17,6 +18,7 @@ from psycopg.adapt import Loader
 from flightmode.errors import PostgresError, RequestWrong
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.lenient_text_decoding import TEXT_TYPES, encoding_of
+from flightmode.postgres.sql.templates import Statement, quote_literal, quote_qualified_name, render_sql
 
 READING_TEXT: Final = {"array_nulls": "on", "xmloption": "content"}
 """What it takes to read our text.  Times, intervals and floats are read right under any setting."""
@@ -54,22 +56,9 @@ _NEVER_TAKEN: Final = {
     *("synchronous_commit", "temp_buffers", "temp_tablespaces", "max_parallel_workers"),
     *("transaction_isolation", "transaction_read_only", "transaction_deferrable"),
 }
-_STORED: Final = """
-SELECT unnest(setconfig) FROM (
-  SELECT setconfig FROM pg_db_role_setting
-  WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-    AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = {}))
-  ORDER BY setrole <> 0, setdatabase <> 0
-) AS weakest_first
-"""
 _DEFAULTS: Final = "SELECT lower(name), reset_val, context = 'user' FROM pg_settings"
 _OWNER: Final = "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()"
 _PATH_ITEM: Final = re.compile(r'"(?:[^"]|"")*"|[^\s,]+')
-
-
-def quote_literal(value: object) -> str:
-    """Quote a value for a statement of a `DataSession`."""
-    return "'" + str(value).replace("'", "''") + "'"
 
 
 def describe_error(error: psycopg.Error) -> str:
@@ -98,7 +87,7 @@ def merge_settings(defaults: Iterable[tuple[str, str, bool]], stored: Iterable[s
         is_open = known[name.lower()][1] if name.lower() in known else "." in name
         if is_open and name.lower() not in _NEVER_TAKEN:
             found[name.lower()] = value
-    own = '"' + role.replace('"', '""') + '"'
+    own = quote_qualified_name(role)
     path = _PATH_ITEM.findall(found["search_path"])
     found["search_path"] = ", ".join(own if each.strip('"') == "$user" else each for each in path)
     return found
@@ -110,6 +99,17 @@ class _LosslessTextLoader(Loader):
     def load(self, data: Buffer) -> str:
         assert self.connection is not None
         return bytes(data).decode(encoding_of(self.connection), "surrogateescape")
+
+
+def _build_stored_settings_query(role: str) -> Template:
+    return t"""
+SELECT unnest(setconfig) FROM (
+  SELECT setconfig FROM pg_db_role_setting
+  WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+    AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = {role}))
+  ORDER BY setrole <> 0, setdatabase <> 0
+) AS weakest_first
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,21 +145,21 @@ class DataSession:
         except UnicodeEncodeError as wrong:
             raise build_encoding_error(self.database, wrong) from None
 
-    async def query(self, *statements: str) -> list[tuple[Any, ...]]:
+    async def query(self, *statements: Statement) -> list[tuple[Any, ...]]:
         """Run statements, and return the rows of the last one."""
         cursor = self.link.cursor()
         for name in TEXT_TYPES:
             cursor.adapters.register_loader(name, _LosslessTextLoader)
-        for each in statements:
-            await cursor.execute(self.encode(each), prepare=False)
+        for statement in statements:
+            await cursor.execute(self.encode(render_sql(statement)), prepare=False)
         return await cursor.fetchall() if cursor.description is not None else []
 
-    async def query_value(self, query: str) -> Any:
+    async def query_value(self, query: Statement) -> Any:
         """Return the first column of the first row, or None if there is no row."""
         rows = await self.query(query)
         return rows[0][0] if rows else None
 
-    async def query_column(self, query: str) -> list[Any]:
+    async def query_column(self, query: Statement) -> list[Any]:
         """Return the first column of each row."""
         return [row[0] for row in await self.query(query)]
 
@@ -176,7 +176,7 @@ class DataSession:
         The server's defaults come from this connection, so it must not have set any at its login.
         """
         name = role or str(await self.query_value(_OWNER))
-        stored = await self.query_column(_STORED.format(quote_literal(name)))
+        stored = await self.query_column(_build_stored_settings_query(name))
         return merge_settings(await self.query(_DEFAULTS), stored, name)
 
     async def adopt_settings(self, own: Mapping[str, str]) -> list[str]:
@@ -205,4 +205,4 @@ class DataSession:
             yield
             await self.set_settings(EXACT_TEXT)
             # The next block may be another owner's.  NULL resets a setting.
-            await self.query(*(f"SELECT set_config({quote_literal(e)}, NULL, false)" for e in taken))
+            await self.query(*(t"SELECT set_config({name}, NULL, false)" for name in taken))

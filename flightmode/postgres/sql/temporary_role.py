@@ -19,7 +19,7 @@ from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build
 from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.login import connect_with_raw_names
 from flightmode.postgres.sql.queries import NO_TIMEOUTS
-from flightmode.postgres.sql.row_transfer_session import DataSession, describe_error, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession, describe_error
 
 REMARK: Final = "a temporary role of Flightmode"
 _OPTIONS: Final = (
@@ -59,7 +59,7 @@ class TemporaryRole:
         """Create the role, in place of one that a crash has left."""
         await self.drop()
         name = self.name
-        await self.superuser.query(f"CREATE ROLE {name} LOGIN; COMMENT ON ROLE {name} IS {quote_literal(REMARK)}")
+        await self.superuser.query(t"CREATE ROLE {name:raw} LOGIN; COMMENT ON ROLE {name:raw} IS {REMARK}")
         await self.superuser.query(*await self.superuser.query_column(_LACKS_ENTRY.format(name)))
 
     async def log_in(self) -> DataSession:

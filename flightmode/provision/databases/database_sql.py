@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, LiteralString
+from typing import Final
 
 from psycopg import sql
 
@@ -90,26 +90,25 @@ def inventory_query(roles: Iterable[str], databases: Iterable[str]) -> str:
 
 def create_role(role: str, password: str) -> str:
     """Create a role that can log in.  The comment lets a later run know that the role is ours."""
-    comment = sql.SQL("COMMENT ON ROLE {} IS {};").format(sql.Identifier(role), REMARK)
-    create = _format_with_identifiers("CREATE ROLE {} LOGIN;", role)
-    return f"BEGIN; {create} {comment.as_string()} {set_password(role, password)} COMMIT;"
+    comment = sql.as_string(t"COMMENT ON ROLE {role:i} IS {REMARK};")
+    create = sql.as_string(t"CREATE ROLE {role:i} LOGIN;")
+    return f"BEGIN; {create} {comment} {set_password(role, password)} COMMIT;"
 
 
 def set_password(role: str, password: str) -> str:
     """Only the SCRAM verifier is sent, so that no error message can show the password."""
-    statement = sql.SQL("ALTER ROLE {} PASSWORD {}")
-    change = statement.format(sql.Identifier(role), scram_verifier.make_verifier(password))
-    return f"{build_forced_alter_role(role, change).as_string()};"
+    change = t"ALTER ROLE {role:i} PASSWORD {scram_verifier.make_verifier(password):l}"
+    return f"{sql.as_string(build_forced_alter_role(role, change))};"
 
 
 def set_createdb(role: str, *, may: bool) -> str:
     """Grant or revoke the right to create databases."""
-    return _format_with_identifiers("ALTER ROLE {} CREATEDB;" if may else "ALTER ROLE {} NOCREATEDB;", role)
+    return sql.as_string(t"ALTER ROLE {role:i} CREATEDB;" if may else t"ALTER ROLE {role:i} NOCREATEDB;")
 
 
 def create_database(name: str, owner: str) -> str:
     """Copy template0, because a session in template1 would make the copy fail."""
-    return _format_with_identifiers("CREATE DATABASE {} OWNER {} TEMPLATE template0;", name, owner)
+    return sql.as_string(t"CREATE DATABASE {name:i} OWNER {owner:i} TEMPLATE template0;")
 
 
 def create_extension(name: str, extension: AvailableExtension) -> str:
@@ -122,26 +121,22 @@ def create_extension(name: str, extension: AvailableExtension) -> str:
     while those schemas have none of the application's code.
     """
     schema = extension.schema or "public"
-    create = _format_with_identifiers("CREATE EXTENSION {} SCHEMA {};", name, schema)
+    create = sql.as_string(t"CREATE EXTENSION {name:i} SCHEMA {schema:i};")
     if extension.schema is not None:
         # PostgreSQL creates the schema that an extension names.
-        create = _format_with_identifiers("CREATE EXTENSION {};", name)
+        create = sql.as_string(t"CREATE EXTENSION {name:i};")
     if extension.trusted:
         return create
     if extension.relocatable and not extension.requires:
         steps = (
-            _format_with_identifiers("CREATE SCHEMA {};", _ASIDE),
-            _format_with_identifiers("CREATE EXTENSION {} SCHEMA {};", name, _ASIDE),
-            _format_with_identifiers("ALTER EXTENSION {} SET SCHEMA public;", name),
-            _format_with_identifiers("DROP SCHEMA {};", _ASIDE),
+            sql.as_string(t"CREATE SCHEMA {_ASIDE:i};"),
+            sql.as_string(t"CREATE EXTENSION {name:i} SCHEMA {_ASIDE:i};"),
+            sql.as_string(t"ALTER EXTENSION {name:i} SET SCHEMA public;"),
+            sql.as_string(t"DROP SCHEMA {_ASIDE:i};"),
         )
         return f"BEGIN; {' '.join(steps)} COMMIT;"
-    named = sql.SQL(
-        "SELECT set_config('flightmode.schema', {}, true), "
-        "set_config('flightmode.requires', to_json({}::text[])::text, true);"
-    ).format(schema, [*extension.requires])
-    return f"BEGIN; {named.as_string()} {_NO_NEW_CODE} {_NO_FOREIGN_CODE} {create} COMMIT;"
-
-
-def _format_with_identifiers(statement: LiteralString, *names: str) -> str:
-    return sql.SQL(statement).format(*map(sql.Identifier, names)).as_string()
+    named = sql.as_string(
+        t"SELECT set_config('flightmode.schema', {schema}, true), "
+        t"set_config('flightmode.requires', to_json({[*extension.requires]}::text[])::text, true);"
+    )
+    return f"BEGIN; {named} {_NO_NEW_CODE} {_NO_FOREIGN_CODE} {create} COMMIT;"

@@ -6,7 +6,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 import psycopg
-from psycopg.sql import Identifier
 
 from flightmode.errors import CopyDiffers, ImportFailed, NotFollowing, SourceNotCleaned, SourceUnreachable
 from flightmode.operations.local.formatting import format_size
@@ -233,7 +232,7 @@ async def _copy_unreplicated_data(
         for each in stale:
             await steps.run_with_progress(f"copying {each} again", compare_and_copy_rows.copy_table(link, copy, each))
         # A constraint can ask for the current role.
-        await fetch_rows(copy, "SET LOCAL ROLE {}", Identifier(record.owner))
+        await fetch_rows(copy, t"SET LOCAL ROLE {record.owner:i}")
     async with steps.target.connect_to_copy(record) as copy:
         await compare_and_copy_rows.copy_large_objects(link, copy, large, record.owner)
     again = await steps.hash_copy(record, stale)

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 import psycopg
-from psycopg.sql import Identifier
 
 from flightmode.errors import CopyDiffers, FlightmodeError, ImportFailed, ImportOpen, ImportRefused
 from flightmode.operations.local.formatting import format_size
@@ -166,7 +165,7 @@ async def _copy_and_verify(steps: ImportSteps, plan: ImportPlan, record: ImportR
 
     async def restored() -> str:
         async with target.connect_as_superuser() as link:
-            done = await fetch_value(link, "SELECT pg_database_size({})", record.name)
+            done = await fetch_value(link, t"SELECT pg_database_size({record.name:l})")
         return f"{format_size(done)} of about {format_size(theirs.size_bytes)}"
 
     steps.delete_dump()
@@ -229,7 +228,7 @@ async def _restore_dump(
         await restore(part, 1)
         await steps.set_function_search_paths(record, theirs)
     async with target.connect_as_application(record) as link:
-        await fetch_rows(link, "SET ROLE {}", Identifier(record.owner))
+        await fetch_rows(link, t"SET ROLE {record.owner:i}")
         async with steps.suspend_constraints(link, theirs.tables):
             for part in stages.rows:
                 await restore(part, steps.jobs)

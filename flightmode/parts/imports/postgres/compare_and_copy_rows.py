@@ -38,7 +38,7 @@ def unique_table_key(table: ImportedTable) -> str:
     return str(table) if is_plain else Identifier(table.schema, table.name).as_string()
 
 
-def _column_list_sql(table: ImportedTable) -> sql.Composable:
+def _column_list_sql(table: ImportedTable) -> sql.Composed:
     return sql.SQL(", ").join(map(Identifier, table.columns))
 
 
@@ -48,12 +48,12 @@ def _build_checksum_sql(columns: Sequence[str]) -> sql.Composable:
 
 async def _hash_table(link: Connection, table: ImportedTable, path: Sequence[str]) -> Digest:
     plain = _build_checksum_sql(table.columns)
-    whole = _build_checksum_sql([*table.columns, *table.generated]) if table.generated else 0
+    whole = _build_checksum_sql([*table.columns, *table.generated]) if table.generated else t"0"
     name = Identifier(table.schema, table.name)
-    query = sql.SQL("SELECT count(*), {}, {} FROM ONLY {}").format(plain, whole, name)
+    query = t"SELECT count(*), {plain:q}, {whole:q} FROM ONLY {name:i}"
     try:
         async with link.transaction():
-            ((count, *sums),) = await fetch_rows(link, "{}", query)
+            ((count, *sums),) = await fetch_rows(link, query)
     except psycopg.ProgrammingError, psycopg.errors.OutOfMemory:
         # The planner reads the functions of the table's indexes, and one of them needs the path.
         # Or a parallel worker has reached its limit on memory.
@@ -61,7 +61,7 @@ async def _hash_table(link: Connection, table: ImportedTable, path: Sequence[str
         async with link.transaction(force_rollback=True):
             set_path = "SELECT pg_catalog.set_config('search_path', {}, true)"
             await fetch_rows(link, set_path, join_path(list_ddl_schemas(path)))
-            await fetch_rows(link, "DECLARE hashing CURSOR FOR {}", query)
+            await fetch_rows(link, t"DECLARE hashing CURSOR FOR {query:q}")
             await fetch_rows(link, set_path, EXACT_TEXT["search_path"])
             ((count, *sums),) = await fetch_rows(link, "FETCH hashing")
     return count, int(sums[0]), int(sums[1])
@@ -100,9 +100,9 @@ async def hash_extension_tables(link: Connection, extensions: Sequence[str]) -> 
     """Hash the rows that these extensions mark for a dump.  Empty tables are left out."""
     found = dict[str, Any]()
     for name, condition in await fetch_rows(link, _EXTENSION_TABLES, list(extensions)):
-        query = sql.SQL("SELECT count(*), {} FROM {} {}")
         whole_row = sql.SQL(_SUM).format(sql.SQL(f"{name}.*"))
-        ((count, total),) = await fetch_rows(link, "{}", query.format(whole_row, sql.SQL(name), sql.SQL(condition)))
+        query = t"SELECT count(*), {whole_row:q} FROM {sql.SQL(name):q} {sql.SQL(condition):q}"
+        ((count, total),) = await fetch_rows(link, query)
         found |= {name: (count, total)} if count else {}
     return found
 
@@ -110,25 +110,25 @@ async def hash_extension_tables(link: Connection, extensions: Sequence[str]) -> 
 async def copy_table(source: Connection, copy: Connection, table: ImportedTable) -> None:
     """Replace a table's rows in one transaction.  Triggers and foreign keys must be off."""
     name = Identifier(table.schema, table.name)
-    columns = sql.SQL("({})").format(_column_list_sql(table)) if table.columns else sql.SQL("")
+    columns = t"({_column_list_sql(table):q})" if table.columns else t""
     encoding = await fetch_value(source, "SHOW server_encoding")
-    out = sql.SQL("COPY {} {} TO STDOUT (ENCODING {})").format(name, columns, encoding)
-    into = sql.SQL("COPY {} {} FROM STDIN (ENCODING {})").format(name, columns, encoding)
-    triggers = "SELECT tgname, tgenabled FROM pg_trigger WHERE tgrelid = {}::regclass"
+    out = sql.as_bytes(t"COPY {name:i} {columns:q} TO STDOUT (ENCODING {encoding:l})", source)
+    into = sql.as_bytes(t"COPY {name:i} {columns:q} FROM STDIN (ENCODING {encoding:l})", copy)
+    triggers = t"SELECT tgname, tgenabled FROM pg_trigger WHERE tgrelid = {name.as_string():l}::regclass"
     async with copy.transaction():
-        found = await fetch_rows(copy, triggers + " AND tgenabled IN ('A', 'R')", name.as_string())
+        found = await fetch_rows(copy, triggers + t" AND tgenabled IN ('A', 'R')")
         for trigger, _ in found:
-            await fetch_rows(copy, "ALTER TABLE ONLY {} DISABLE TRIGGER {}", name, Identifier(trigger))
-        await fetch_rows(copy, "DELETE FROM ONLY {}", name)
+            await fetch_rows(copy, t"ALTER TABLE ONLY {name:i} DISABLE TRIGGER {trigger:i}")
+        await fetch_rows(copy, t"DELETE FROM ONLY {name:i}")
         for setting in (*READING_TEXT, "lc_monetary"):
-            await fetch_rows(copy, "SELECT set_config({}, {}, true)", setting, EXACT_TEXT[setting])
+            await fetch_rows(copy, t"SELECT set_config({setting:l}, {EXACT_TEXT[setting]:l}, true)")
         async with source.cursor().copy(out) as reading, copy.cursor().copy(into) as writing:
             async for data in reading:
                 await writing.write(data)
         for trigger, kind in found:
-            when = sql.SQL("ALWAYS" if kind == "A" else "REPLICA")
-            await fetch_rows(copy, "ALTER TABLE ONLY {} ENABLE {} TRIGGER {}", name, when, Identifier(trigger))
-    await fetch_rows(copy, "ANALYZE {}", name)
+            when = t"ALWAYS" if kind == "A" else t"REPLICA"
+            await fetch_rows(copy, t"ALTER TABLE ONLY {name:i} ENABLE {when:q} TRIGGER {trigger:i}")
+    await fetch_rows(copy, t"ANALYZE {name:i}")
 
 
 async def copy_large_objects(source: Connection, copy: Connection, oids: Sequence[str], owner: str) -> None:
@@ -136,11 +136,11 @@ async def copy_large_objects(source: Connection, copy: Connection, oids: Sequenc
     exists = "SELECT oid FROM pg_largeobject_metadata WHERE oid = {}::oid"
     for oid in oids:
         async with copy.transaction():
-            await fetch_rows(copy, "SET LOCAL ROLE {}", Identifier(owner))
+            await fetch_rows(copy, t"SET LOCAL ROLE {owner:i}")
             if await fetch_column(copy, exists, oid):
-                await fetch_rows(copy, "SELECT lo_unlink({}::oid)", oid)
+                await fetch_rows(copy, t"SELECT lo_unlink({oid:l}::oid)")
             if await fetch_column(source, exists, oid):
-                data = await fetch_value(source, "SELECT lo_get({}::oid)", oid)
+                data = await fetch_value(source, t"SELECT lo_get({oid:l}::oid)")
                 await copy.execute("SELECT lo_from_bytea(%s::oid, %b)", (oid, data))
 
 
@@ -150,7 +150,7 @@ async def read_sequence_positions(
     """Read where each sequence stands.  The keys are quoted names."""
     found = {}
     for each in sequences:
-        ((last, is_called),) = await fetch_rows(link, "SELECT last_value, is_called FROM {}", Identifier(*each))
+        ((last, is_called),) = await fetch_rows(link, t"SELECT last_value, is_called FROM {Identifier(*each):i}")
         found[Identifier(*each).as_string()] = (last, is_called)
     return found
 
@@ -159,7 +159,7 @@ async def set_sequence_positions(copy: Connection, wanted: Mapping[str, tuple[in
     """Move the copy's sequences to these positions."""
     async with copy.transaction():
         for name, (last, is_called) in wanted.items():
-            await fetch_rows(copy, "SELECT setval({}, {}, {})", name, last, is_called)
+            await fetch_rows(copy, t"SELECT setval({name:l}, {last:l}, {is_called:l})")
 
 
 async def refresh_views(copy: Connection, views: Sequence[ImportedTable]) -> None:
@@ -170,12 +170,12 @@ async def refresh_views(copy: Connection, views: Sequence[ImportedTable]) -> Non
     """
     waiting = [Identifier(each.schema, each.name) for each in views]
     for name in waiting:
-        await fetch_rows(copy, "REFRESH MATERIALIZED VIEW {} WITH NO DATA", name)
+        await fetch_rows(copy, t"REFRESH MATERIALIZED VIEW {name:i} WITH NO DATA")
     while waiting:
         later = []
         for name in waiting:
             try:
-                await fetch_rows(copy, "REFRESH MATERIALIZED VIEW {}", name)
+                await fetch_rows(copy, t"REFRESH MATERIALIZED VIEW {name:i}")
             except psycopg.errors.ObjectNotInPrerequisiteState:
                 later.append(name)
                 if len(later) == len(waiting):

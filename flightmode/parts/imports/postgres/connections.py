@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from string.templatelib import Template
 from typing import Any, LiteralString
 
 import psycopg
@@ -19,19 +20,22 @@ async def connect(conninfo: str, **more: Any) -> Connection:
     return await connect_as_client(conninfo, prepare_threshold=None, client_encoding="UTF8", **more)
 
 
-async def fetch_rows(link: Connection, query: LiteralString, *parts: Any) -> list[tuple[Any, ...]]:
-    """Run a statement, with each `{}` filled by a value or an `sql.Identifier`."""
-    cursor = await link.execute(sql.SQL(query).format(*parts) if parts else query)
+async def fetch_rows(link: Connection, query: Template | LiteralString, *parts: Any) -> list[tuple[Any, ...]]:
+    """Run one of psycopg's templates, or a constant query with each `{}` filled by a quoted value."""
+    if isinstance(query, Template):
+        cursor = await link.execute(query)
+    else:
+        cursor = await link.execute(sql.SQL(query).format(*parts) if parts else query)
     return await cursor.fetchall() if cursor.description else []
 
 
-async def fetch_value(link: Connection, query: LiteralString, *parts: Any) -> Any:
+async def fetch_value(link: Connection, query: Template | LiteralString, *parts: Any) -> Any:
     """Like `fetch_rows`, but return the first value, or None if there is no row."""
     found = await fetch_rows(link, query, *parts)
     return found[0][0] if found else None
 
 
-async def fetch_column(link: Connection, query: LiteralString, *parts: Any) -> list[Any]:
+async def fetch_column(link: Connection, query: Template | LiteralString, *parts: Any) -> list[Any]:
     """Like `fetch_rows`, but return the first value of each row."""
     return [row[0] for row in await fetch_rows(link, query, *parts)]
 
@@ -78,5 +82,5 @@ async def begin_snapshot(link: Connection, exported: str | None = None) -> str:
     """Begin a transaction with this snapshot or a new one, and export it for other sessions."""
     await link.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
     if exported is not None:
-        await fetch_rows(link, "SET TRANSACTION SNAPSHOT {}", exported)
+        await fetch_rows(link, t"SET TRANSACTION SNAPSHOT {exported:l}")
     return str(await fetch_value(link, "SELECT pg_export_snapshot()"))

@@ -122,7 +122,7 @@ async def read_settings(
         # The application can't read such a setting either.
         with suppress(psycopg.errors.InsufficientPrivilege):
             async with link.transaction():
-                if text := await fetch_value(link, "SELECT current_setting({}, true)", name):
+                if text := await fetch_value(link, t"SELECT current_setting({name:l}, true)"):
                     found[name] = text
     return found, hidden
 
@@ -135,7 +135,7 @@ async def find_rejected_settings(link: Connection, settings: Mapping[str, str]) 
             continue
         try:
             async with link.transaction(force_rollback=True):
-                await fetch_rows(link, "SELECT set_config({}, {}, true)", name, settings[name])
+                await fetch_rows(link, t"SELECT set_config({name:l}, {settings[name]:l}, true)")
         except psycopg.Error:
             refused.append(name)
     return refused
@@ -172,9 +172,9 @@ async def store_settings(
 
 async def _store_setting(link: Connection, target: sql.Composed, name: str, text: str) -> None:
     if name != "search_path":
-        await fetch_rows(link, "ALTER {} SET {} = {}", target, Identifier(*name.split(".")), text)
+        await fetch_rows(link, t"ALTER {target:q} SET {Identifier(*name.split('.')):i} = {text:l}")
         return
     # A literal would count as the name of one schema.
     async with link.transaction():
-        await fetch_rows(link, "SELECT pg_catalog.set_config('search_path', {}, true)", text)
-        await fetch_rows(link, "ALTER {} SET search_path FROM CURRENT", target)
+        await fetch_rows(link, t"SELECT pg_catalog.set_config('search_path', {text:l}, true)")
+        await fetch_rows(link, t"ALTER {target:q} SET search_path FROM CURRENT")

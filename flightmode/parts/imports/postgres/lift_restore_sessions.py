@@ -6,12 +6,13 @@ of the superuser's first, which works only for the import's role.
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from string.templatelib import Template
 from typing import Final
 
 from flightmode.parts.imports.postgres.connections import fetch_rows
 from flightmode.parts.imports.postgres.temporary_target_database import ImportRecord, ImportTarget
 from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build_lift_statement
-from flightmode.postgres.sql.row_transfer_session import quote_literal
+from flightmode.postgres.sql.templates import render_sql
 
 LIFT_OWN_LIMIT: Final = f"SELECT pg_catalog.flightmode_import_lift(); {NO_PARALLEL_WORKERS};\n"
 _CREATE: Final = """
@@ -19,22 +20,25 @@ CREATE FUNCTION pg_catalog.flightmode_import_lift() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {};
 GRANT EXECUTE ON FUNCTION pg_catalog.flightmode_import_lift() TO PUBLIC
 """
-_BODY: Final = """
+_DROP: Final = "DROP FUNCTION pg_catalog.flightmode_import_lift()"
+
+
+def _build_function_body(role: str) -> Template:
+    """A privilege can't replace the check, because pg_restore has already taken the owner's role."""
+    return t"""
 BEGIN
   IF session_user <> {role} THEN
     RAISE insufficient_privilege USING MESSAGE = 'only an import may lift its limit on memory';
   END IF;
-  EXECUTE format({statement}, pg_backend_pid());
+  EXECUTE format({build_lift_statement("%s")}, pg_backend_pid());
 END
 """
-"""A privilege can't replace the check, because pg_restore has already taken the owner's role."""
-_DROP: Final = "DROP FUNCTION pg_catalog.flightmode_import_lift()"
 
 
 @asynccontextmanager
 async def allow_lifting(target: ImportTarget, record: ImportRecord) -> AsyncIterator[None]:
     """Let the import's role run `LIFT_OWN_LIMIT` in the copy.  After an error, the caller drops the copy."""
-    body = _BODY.format(role=quote_literal(record.name), statement=quote_literal(build_lift_statement("%s")))
+    body = render_sql(_build_function_body(record.name))
     async with target.connect_as_superuser(record.name) as link:
         await fetch_rows(link, _CREATE, body)
     yield

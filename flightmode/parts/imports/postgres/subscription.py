@@ -89,7 +89,7 @@ async def create_publication(source: ImportSource, name: str, tables: Sequence[I
     which = sql.SQL("FOR TABLE {}").format(listed) if chosen else sql.SQL("")
     async with open_source_session(source) as link:
         await link.execute("SET default_transaction_read_only = off")
-        await fetch_rows(link, "CREATE PUBLICATION {} {}", Identifier(name), which)
+        await fetch_rows(link, t"CREATE PUBLICATION {name:i} {which:q}")
 
 
 async def create_slot(source: ImportSource, name: str, link: Connection) -> str:
@@ -119,7 +119,7 @@ async def drop_slot_and_publication(source: ImportSource, name: str) -> None:
                 # The sender may still serve a primary that has lost its power.
                 await fetch_rows(link, end, name)
                 await asyncio.sleep(_POLL_S)
-        await fetch_rows(link, "DROP PUBLICATION IF EXISTS {}", Identifier(name))
+        await fetch_rows(link, t"DROP PUBLICATION IF EXISTS {name:i}")
 
 
 def manual_cleanup_sql(name: str) -> str:
@@ -156,13 +156,13 @@ class ImportSubscription:
             how += sql.SQL(", run_as_owner = true, password_required = false")  # type: ignore[assignment]
         create = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH ({2})"
         async with self._target.connect_as_superuser(self._record.name) as link, link.transaction():
-            await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
+            await fetch_rows(link, t"DROP SUBSCRIPTION {self._name:i}")
             await fetch_rows(link, create, self._name, source.conninfo_with_password, how)
             await link.execute(_GUARD)
             # PostgreSQL 15 gives a subscription only to a superuser.  No other session sees this.
-            await fetch_rows(link, "ALTER ROLE {} SUPERUSER", self._name)
-            await fetch_rows(link, "ALTER SUBSCRIPTION {0} OWNER TO {0}", self._name)
-            await fetch_rows(link, "ALTER ROLE {} NOSUPERUSER", self._name)
+            await fetch_rows(link, t"ALTER ROLE {self._name:i} SUPERUSER")
+            await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} OWNER TO {self._name:i}")
+            await fetch_rows(link, t"ALTER ROLE {self._name:i} NOSUPERUSER")
 
     async def set_enabled(self, *, on: bool) -> None:
         """Enable or disable the subscription, if there is one."""
@@ -172,7 +172,7 @@ class ImportSubscription:
                     # An older release may have begun this import.
                     await link.execute(_GUARD)
                 state = sql.SQL("ENABLE" if on else "DISABLE")
-                await fetch_rows(link, "ALTER SUBSCRIPTION {} {}", self._name, state)
+                await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} {state:q}")
 
     async def remove_guard(self) -> None:
         """Take the disabled subscription from the import's role, and drop its guard, which would break dumps.
@@ -185,9 +185,9 @@ class ImportSubscription:
         if await self._target.has_database(database):
             async with self._target.connect_as_superuser(database) as link, link.transaction():
                 if found:
-                    await fetch_rows(link, "ALTER SUBSCRIPTION {} DISABLE", self._name)
-                    await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
-                    await fetch_rows(link, "ALTER SUBSCRIPTION {} OWNER TO CURRENT_USER", self._name)
+                    await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} DISABLE")
+                    await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} SET (slot_name = NONE)")
+                    await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} OWNER TO CURRENT_USER")
                 await link.execute(_DROP_GUARD)
 
     async def read_worker_status(self) -> tuple[bool, int]:
@@ -200,8 +200,8 @@ class ImportSubscription:
         """Drop a disabled subscription without contacting the source.  May be repeated."""
         if found := await self._read_catalog_row():
             async with self._target.connect_as_superuser(found[0]) as link:
-                await fetch_rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
-                await fetch_rows(link, "DROP SUBSCRIPTION {}", self._name)
+                await fetch_rows(link, t"ALTER SUBSCRIPTION {self._name:i} SET (slot_name = NONE)")
+                await fetch_rows(link, t"DROP SUBSCRIPTION {self._name:i}")
 
     async def _read_catalog_row(self) -> tuple[str, str] | None:
         async with self._target.connect_as_superuser() as link:

@@ -146,7 +146,7 @@ class ImportTarget:
         """Let this run log in as the import's role."""
         verifier = scram_verifier.make_verifier(self.password)
         async with self.connect_as_superuser() as link:
-            await fetch_rows(link, "ALTER ROLE {} PASSWORD {}", Identifier(record.name), verifier)
+            await fetch_rows(link, t"ALTER ROLE {record.name:i} PASSWORD {verifier:l}")
 
     async def list_open_imports(self) -> list[ImportRecord]:
         """Return the open imports."""
@@ -199,11 +199,11 @@ class ImportTarget:
         name, owner = Identifier(record.name), Identifier(record.owner)
         async with self.connect_as_superuser() as link:
             async with link.transaction():
-                await fetch_rows(link, "CREATE ROLE {} LOGIN IN ROLE {}", name, owner)
+                await fetch_rows(link, t"CREATE ROLE {name:i} LOGIN IN ROLE {owner:i}")
                 if any(each.is_forced for each in theirs.tables):
-                    await fetch_rows(link, "ALTER ROLE {} BYPASSRLS", name)
+                    await fetch_rows(link, t"ALTER ROLE {name:i} BYPASSRLS")
                 # Rows arrive as they are: the source has run the triggers already.
-                await fetch_rows(link, "ALTER ROLE {} SET session_replication_role = replica", name)
+                await fetch_rows(link, t"ALTER ROLE {name:i} SET session_replication_role = replica")
                 await _save_record(link, record)
             await fetch_rows(
                 link,
@@ -225,14 +225,14 @@ class ImportTarget:
             await link.execute("SET session_replication_role = origin")
             for name in sort_by_dependencies([*schemas, *declared], ours.offered):
                 schema = Identifier(schemas.get(name, "public"))
-                if not await fetch_value(link, "SELECT to_regnamespace({})", schema.as_string()):
-                    await fetch_rows(link, "CREATE SCHEMA {} AUTHORIZATION {}", schema, owner)
+                if not await fetch_value(link, t"SELECT to_regnamespace({schema.as_string():l})"):
+                    await fetch_rows(link, t"CREATE SCHEMA {schema:i} AUTHORIZATION {owner:i}")
                 # With CASCADE, an extension that names its own schema ignores ours.
-                await fetch_rows(link, "CREATE EXTENSION {} SCHEMA {} CASCADE", Identifier(name), schema)
+                await fetch_rows(link, t"CREATE EXTENSION {name:i} SCHEMA {schema:i} CASCADE")
             for each in await fetch_rows(link, _CONFIG_TABLES):
-                await fetch_rows(link, "GRANT SELECT, INSERT, UPDATE ON {} TO {}", Identifier(*each), owner)
-            await fetch_rows(link, "ALTER DATABASE {} OWNER TO {}", Identifier(record.name), owner)
-            await fetch_rows(link, "ALTER DATABASE {} CONNECTION LIMIT -1", Identifier(record.name))
+                await fetch_rows(link, t"GRANT SELECT, INSERT, UPDATE ON {Identifier(*each):i} TO {owner:i}")
+            await fetch_rows(link, t"ALTER DATABASE {record.name:i} OWNER TO {owner:i}")
+            await fetch_rows(link, t"ALTER DATABASE {record.name:i} CONNECTION LIMIT -1")
             return await fetch_column(link, "SELECT nspname FROM pg_namespace")
 
     async def apply_settings(self, record: ImportRecord, wanted: Mapping[str, str]) -> dict[str, str | None]:
@@ -282,8 +282,8 @@ class ImportTarget:
         kept = _replaced_database_name(record) if await self.list_objects(_replaced_database_name(record)) else None
         async with self.connect_as_superuser() as link:
             for each in {record.name, _replaced_database_name(record)} - {kept}:
-                await fetch_rows(link, "DROP DATABASE IF EXISTS {} WITH (FORCE)", Identifier(str(each)))
-            await fetch_rows(link, "DROP ROLE IF EXISTS {}", Identifier(record.name))
+                await fetch_rows(link, t"DROP DATABASE IF EXISTS {str(each):i} WITH (FORCE)")
+            await fetch_rows(link, t"DROP ROLE IF EXISTS {record.name:i}")
         return kept
 
 
@@ -301,8 +301,8 @@ def _replaced_database_name(record: ImportRecord) -> str:
 
 
 async def _has_database(link: Connection, database: str) -> bool:
-    return bool(await fetch_value(link, "SELECT true FROM pg_database WHERE datname = {}", database))
+    return bool(await fetch_value(link, t"SELECT true FROM pg_database WHERE datname = {database:l}"))
 
 
 async def _save_record(link: Connection, record: ImportRecord) -> None:
-    await fetch_rows(link, "COMMENT ON ROLE {} IS {}", Identifier(record.name), json.dumps(asdict(record)))
+    await fetch_rows(link, t"COMMENT ON ROLE {record.name:i} IS {json.dumps(asdict(record)):l}")

@@ -10,8 +10,6 @@ import secrets
 from collections.abc import Sequence
 from typing import Final
 
-from psycopg import sql
-
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
 from flightmode.model.app import jobs
@@ -228,7 +226,6 @@ async def drop_if_it_has_data(config: PostgresConfig, database: str) -> bool:
         await fetch_rows(link, _DOOM, (_DOOMED, os.fsencode(database)), within_s=None)
         await fetch_rows(link, f"DROP DATABASE {_DOOMED} WITH (FORCE)", within_s=None)
         if database in (HOME, "template1"):
-            create = sql.SQL("CREATE DATABASE {} TEMPLATE template0 IS_TEMPLATE {}")
-            again = create.format(sql.Identifier(database), database != HOME)
-            await fetch_rows(link, again, within_s=None)
+            create = t"CREATE DATABASE {database:i} TEMPLATE template0 IS_TEMPLATE {database != HOME:l}"
+            await fetch_rows(link, create, within_s=None)
     return True

@@ -11,6 +11,7 @@ from itertools import groupby
 from typing import Final, Self
 
 from flightmode.errors import RequestWrong
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 LARGE_OBJECTS: Final = ("pg_catalog", "pg_largeobject")
 _ANY: Final = "*"
@@ -54,7 +55,7 @@ def format_identifier(name: str) -> str:
     """Write a name as SQL does, on one line.  Each name has one such text."""
     if re.fullmatch(r"[a-z_][a-z0-9_]*", name):
         return name
-    quoted = '"' + name.replace('"', '""') + '"'
+    quoted = quote_qualified_name(name)
     if name.isprintable():
         return quoted
     return "U&" + "".join(char if char.isprintable() and char != "\\" else f"\\+{ord(char):06X}" for char in quoted)

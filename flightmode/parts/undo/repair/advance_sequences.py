@@ -6,7 +6,6 @@ from typing import Final
 
 from flightmode.parts.undo.repair.repair_sql import UndoTablePart
 from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
-from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
 from flightmode.postgres.restore.tables.advance_sequences import (
     RestoredSequence,
     SequencePosition,
@@ -17,6 +16,7 @@ from flightmode.postgres.restore.tables.advance_sequences import (
 )
 from flightmode.postgres.restore.unprivileged_session import Restorer
 from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 _TODAY: Final = """
 SELECT oid::regclass::text, relfilenode FROM pg_class

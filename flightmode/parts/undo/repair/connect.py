@@ -12,6 +12,7 @@ from flightmode.postgres.restore.run_superuser_queries import hide_user_code, op
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.non_utf8_names import build_dbname_argument
 from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import Statement
 from flightmode.postgres.system.run_program import run_as_postgres
 
 
@@ -32,7 +33,7 @@ class UndoDatabase:
         except psycopg.Error as error:
             raise PostgresError(f"in the database {self.name}: {error}") from None
 
-    async def query_catalogs(self, *statements: str) -> list[tuple[Any, ...]]:
+    async def query_catalogs(self, *statements: Statement) -> list[tuple[Any, ...]]:
         """Run statements on the catalogs, and return the rows of the last one."""
         async with self.connect() as session:
             return await session.query(*statements)

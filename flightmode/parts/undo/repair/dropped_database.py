@@ -15,10 +15,10 @@ from flightmode.parts.undo.repair.table_structure import read_relations
 from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.find_risky_type_owners import INCOMPLETE
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
-from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, quote_qualified_name
+from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome
 from flightmode.postgres.restore.tables import TableRestore
 from flightmode.postgres.restore.unprivileged_session import Restorer, open_restorer
-from flightmode.postgres.sql.row_transfer_session import describe_error, quote_literal
+from flightmode.postgres.sql.row_transfer_session import describe_error
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.table_name_history import FIRST_USER_OID
 
@@ -53,13 +53,13 @@ class DroppedDatabase:
 
     async def refuse_if_exists(self) -> None:
         """Raise UndoRefused if the cluster has a database of that name."""
-        if await self.live.query_catalogs(f"SELECT 1 FROM pg_database WHERE datname = {quote_literal(self.name)}"):
+        if await self.live.query_catalogs(t"SELECT 1 FROM pg_database WHERE datname = {self.name}"):
             text = f"a database {self.name} exists today. If it is not the old one, rename it first"
             raise UndoRefused(text)
 
     async def prepare_and_count_rows(self) -> dict[str, int]:
         """Prepare the restored database for `restore_into_cluster`, and count its rows."""
-        await self.copy.query_catalogs(f"ALTER DATABASE {quote_qualified_name(self.name)} RENAME TO {INCOMPLETE}")
+        await self.copy.query_catalogs(t"ALTER DATABASE {self.name:i} RENAME TO {INCOMPLETE:raw}")
         source = replace(self.copy, name=INCOMPLETE)
         self.unlogged.extend(e.label for e in (await read_relations(source)).values() if not e.logged)
         return await count_table_rows(source)
@@ -88,7 +88,7 @@ class DroppedDatabase:
             with point.watch_transaction():
                 point.change = f"the database {self.name} is either back with all its rows, or still missing"
                 await self.live.query_catalogs(
-                    f"{alter} CONNECTION LIMIT {limit}", f"{alter} RENAME TO {quote_qualified_name(self.name)}"
+                    f"{alter} CONNECTION LIMIT {limit}", t"{alter:raw} RENAME TO {self.name:i}"
                 )
             point.change = f"the database {self.name} is back"
         except PostgresCommandFailed as failure:

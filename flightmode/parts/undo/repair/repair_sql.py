@@ -13,8 +13,7 @@ from flightmode.model.backups.undo_row_states import UndoRowState, UserTrigger
 from flightmode.parts.undo.repair.row_images import ORIGINS, REPAIRED, WRITER, RowImages
 from flightmode.parts.undo.repair.table_structure import ForeignKey, UndoRelation, UndoTrigger
 from flightmode.postgres.restore.choose_executing_role import StatementRights
-from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
-from flightmode.postgres.sql.row_transfer_session import quote_literal
+from flightmode.postgres.sql.templates import quote_literal, quote_qualified_name, render_sql
 
 EXAMPLES: Final = 3
 LISTED: Final = 20
@@ -62,12 +61,12 @@ class UndoTablePart:
 
 def _abort_if_any_row(message: str, query: str) -> str:
     """End the transaction if `query` has a row.  Its one column is added to the message."""
-    body = (
-        f"DECLARE hit text := (SELECT coalesce(x::text, '') FROM ({query} LIMIT 1) AS q (x)); "
-        f"BEGIN IF hit IS NOT NULL THEN RAISE USING MESSAGE = {quote_literal(message)} || hit; "
-        "END IF; END"
+    body = render_sql(
+        t"DECLARE hit text := (SELECT coalesce(x::text, '') FROM ({query:raw} LIMIT 1) AS q (x)); "
+        t"BEGIN IF hit IS NOT NULL THEN RAISE USING MESSAGE = {message} || hit; "
+        t"END IF; END"
     )
-    return f"DO {quote_literal(body)}"
+    return render_sql(t"DO {body}")
 
 
 def create_input_tables(part: UndoTablePart) -> list[str]:
@@ -120,7 +119,7 @@ def lock_tables(parts: Sequence[UndoTablePart], tries: int) -> list[str]:
     return [
         "SET LOCAL deadlock_timeout = '200ms'",
         "SET LOCAL lock_timeout = '800ms'",
-        f"DO {quote_literal(body)}",
+        render_sql(t"DO {body}"),
         "SET LOCAL lock_timeout = '30s'",
     ]
 
@@ -326,8 +325,10 @@ def delete_chosen_rows(part: UndoTablePart) -> list[str]:
     """
     table, plan, removed = part.today, part.temp_table_name("plan"), part.temp_table_name("removed")
     values = ", ".join(
-        f"CASE WHEN p.cause = 'updated' AND p.place IS NOT NULL AND ROW(o.c{at})::text = "
-        f"ROW(n.c{at})::text THEN r.{quote_qualified_name(name)} ELSE o.c{at} END AS c{at}"
+        render_sql(
+            t"CASE WHEN p.cause = 'updated' AND p.place IS NOT NULL AND ROW(o.c{at})::text = "
+            t"ROW(n.c{at})::text THEN r.{name:i} ELSE o.c{at} END AS c{at}"
+        )
         for at, name in enumerate(part.images.columns)
     )
     return [
@@ -396,7 +397,7 @@ def toggle_trigger(trigger: UndoTrigger, *, back: bool = False) -> str:
     """Keep a user's trigger from firing, or make a constraint's fire.  `back` reverts that."""
     how = "ENABLE ALWAYS" if trigger.is_check else "DISABLE"
     how = _ENABLE[trigger.enabled] if back else how
-    return f"ALTER TABLE ONLY {trigger.table.quoted_name} {how} TRIGGER {quote_qualified_name(trigger.name)}"
+    return render_sql(t"ALTER TABLE ONLY {trigger.table.quoted_name:raw} {how:raw} TRIGGER {trigger.name:i}")
 
 
 def check_foreign_key(key: ForeignKey, parts: Sequence[UndoTablePart], *, is_new: bool) -> Iterator[str]:

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.parts.undo.repair.table_structure import RowKey, UndoRelation
-from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
-from flightmode.postgres.sql.row_transfer_session import quote_literal
+from flightmode.postgres.sql.templates import quote_literal, render_sql
 
 REPAIRED: Final = "repaired"
 """The file with the keys of the rows that the undo has put back."""
@@ -51,7 +50,7 @@ class RowImages:
 
     def column_hashes_sql(self) -> list[str]:
         """Return hashes of the ordinary columns of `t`, and of its generated ones."""
-        lists = (", ".join(f"t.{quote_qualified_name(n)}" for n in e) for e in (self.columns, self.generated))
+        lists = (", ".join(render_sql(t"t.{n:i}") for n in e) for e in (self.columns, self.generated))
         return [f"sha256(textsend(ROW({each})::text))" for each in lists]
 
     @property
@@ -60,7 +59,7 @@ class RowImages:
 
     def numbered_select_list(self) -> str:
         """Return the select list that gives the columns of `t` their numbers."""
-        return ", ".join(f"t.{quote_qualified_name(name)} AS c{at}" for at, name in enumerate(self.columns))
+        return ", ".join(render_sql(t"t.{name:i} AS c{at}") for at, name in enumerate(self.columns))
 
     def row_text_sql(self, row: str) -> str:
         """Return an expression for a whole row as text.  Not every type has an equality."""

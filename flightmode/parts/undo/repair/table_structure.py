@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.parts.undo.repair.connect import UndoDatabase
-from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 _RELATIONS: Final = """
 SELECT c.oid, n.nspname, c.relname, pg_get_userbyid(c.relowner), c.relkind::text,

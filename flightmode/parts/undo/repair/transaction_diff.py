@@ -17,8 +17,8 @@ from flightmode.parts.undo.repair.table_structure import ForeignKey, UndoRelatio
 from flightmode.postgres.restore import large_objects
 from flightmode.postgres.restore.large_objects import LargeObjects
 from flightmode.postgres.restore.run_superuser_queries import build_all_rows_query
-from flightmode.postgres.restore.table_restore_outcome import SourceTable, quote_qualified_name
-from flightmode.postgres.sql.row_transfer_session import quote_literal
+from flightmode.postgres.restore.table_restore_outcome import SourceTable
+from flightmode.postgres.sql.templates import quote_qualified_name
 from flightmode.postgres.wal.table_name_history import FIRST_USER_OID
 
 _LARGE_OBJECTS: Final = {2613, 2995}
@@ -61,7 +61,7 @@ class TransactionDiff:
 async def _end_prepared_transactions(copy: UndoDatabase) -> None:
     """A prepared transaction keeps its locks in a restored copy."""
     for (name,) in await copy.query_catalogs(_PREPARED):
-        await copy.query_catalogs(f"ROLLBACK PREPARED {quote_literal(name)}")
+        await copy.query_catalogs(t"ROLLBACK PREPARED {name}")
 
 
 async def export_after_state(
@@ -193,5 +193,5 @@ async def _export_orphans(
                     if table.kind == "p":
                         rows = await build_all_rows_query(session, table.quoted_name, columns)
                     sides.append(f"SELECT ROW({', '.join(columns)})::text FROM {rows} AS t")
-                await session.query(f"COPY ({' EXCEPT '.join(sides)}) TO {quote_literal(file)}")
+                await session.query(t"COPY ({' EXCEPT '.join(sides):raw}) TO {file}")
     return files

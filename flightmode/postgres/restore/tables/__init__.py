@@ -10,7 +10,7 @@ import psycopg
 from flightmode.errors import RequestWrong, ServerRefusedConnection
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.run_superuser_queries import hide_user_code, open_superuser_session, query_catalogs
-from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome, quote_qualified_name
+from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome
 from flightmode.postgres.restore.tables.apply import Hook, apply_plan
 from flightmode.postgres.restore.tables.parse_dump_entries import read_contents
 from flightmode.postgres.restore.tables.plan import (
@@ -26,6 +26,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import HOME
 from flightmode.postgres.sql.lenient_text_decoding import UNREADABLE
 from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 __all__ = ["Hook", "SourceTable", "TableRestore", "TableRestorePlan"]
 

@@ -13,7 +13,8 @@ from typing import Final
 from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_literal, render_sql
 
 _FED: Final = r"""
 SELECT refobjid AS seq, adrelid AS rel, adnum::int AS num, pg_get_expr(adbin, adrelid)
@@ -53,10 +54,6 @@ WHERE NOT attisdropped AND (
 )
 """
 """The restored server is a physical copy, so the OID finds a table that was renamed since."""
-_STATE: Final = """
-SELECT last_value, is_called, seqincrement, seqmin, seqmax FROM {}, pg_sequence
-WHERE seqrelid = {}::regclass
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +140,7 @@ async def advance_sequence(counter: RestoredSequence, restorer: Restorer) -> lis
     """Move a sequence forward if it has to, and return sentences that say what was done."""
     name, then = counter.name, counter.position
     if counter.is_new:
-        await restorer.run_privileged(f"SELECT setval({quote_literal(name)}, {then.last}, {then.is_called})")
+        await restorer.run_privileged(t"SELECT setval({name}, {then.last}, {then.is_called})")
     position = await read_position(restorer, name)
     used, notes = await _read_furthest_ids(counter, position, restorer)
     later = [await read_position(restorer, counter.successor)] if counter.successor else []
@@ -167,12 +164,15 @@ async def skip_used_ids(
     # This changes nothing, but nextval() now waits, and a rollback undoes the setval().
     await restorer.run_privileged(f"ALTER SEQUENCE {name} INCREMENT BY {position.step}")
     if (value := (await read_position(restorer, name)).value_past_used_ids(used, anchor)) is not None:
-        await restorer.run_privileged(f"SELECT setval({quote_literal(name)}, {value})")
+        await restorer.run_privileged(t"SELECT setval({name}, {value})")
     return value
 
 
 def _build_state_query(name: str) -> str:
-    return _STATE.format(name, quote_literal(name))
+    return render_sql(t"""
+SELECT last_value, is_called, seqincrement, seqmin, seqmax FROM {name:raw}, pg_sequence
+WHERE seqrelid = {name}::regclass
+""")
 
 
 async def read_position(restorer: Restorer, name: str) -> SequencePosition:

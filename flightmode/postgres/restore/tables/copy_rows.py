@@ -4,17 +4,14 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from string.templatelib import Template
 from typing import Final
 
 from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
 from flightmode.postgres.restore.unprivileged_session import Restorer
-from flightmode.postgres.sql.row_transfer_session import READING_TEXT, DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import READING_TEXT, DataSession
 
-_COLUMNS: Final = """
-SELECT quote_ident(attname), attgenerated <> '' FROM pg_attribute
-WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum
-"""
 _DIGEST: Final = """
 SELECT count(*), sum(
   ('x' || left(encode(sha256(textsend(ROW({})::text)), 'hex'), 15))::bit(60)::bigint
@@ -47,9 +44,16 @@ class RowLoad:
     """The clause that chooses the user's rows in a table of an extension."""
 
 
+def _build_columns_query(table: str) -> Template:
+    return t"""
+SELECT quote_ident(attname), attgenerated <> '' FROM pg_attribute
+WHERE attrelid = {table}::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum
+"""
+
+
 async def plan_row_load(old: DataSession, table: str) -> RowLoad:
     """Describe the rows of a table that comes back under its own name."""
-    columns = await old.query(_COLUMNS.format(quote_literal(table)))
+    columns = await old.query(_build_columns_query(table))
     generated = tuple(name for name, is_generated in columns if is_generated)
     return RowLoad(f"ONLY {table}", table, tuple(name for name, _ in columns), generated)
 
@@ -107,10 +111,10 @@ async def _transfer_rows(load: RowLoad, old: DataSession, restorer: Restorer, fi
     rights = StatementRights(changes=(target,), alters=(target,) if is_hidden else ())
     async with restorer.use_rights(rights, READING_TEXT) as today:
         # The text of an amount of money is read right only in the locale that wrote it.
-        money = quote_literal(await today.query_value("SHOW lc_monetary"))
+        money = await today.query_value("SHOW lc_monetary")
         async with old.link.transaction(force_rollback=True):
             rows = f"SELECT {given} FROM {load.source} {load.where}"
-            await old.query(f"SET LOCAL lc_monetary = {money}", f"COPY ({rows}) TO {quote_literal(file)}")
+            await old.query(t"SET LOCAL lc_monetary = {money}", t"COPY ({rows:raw}) TO {file}")
         if is_hidden:
             await today.query(f"ALTER TABLE {target} SET UNLOGGED")
         await restorer.copy_from_file(f"{target} ({given})" if given else target, file)

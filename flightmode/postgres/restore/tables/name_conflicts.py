@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
-from flightmode.postgres.restore.table_restore_outcome import quote_qualified_name
 from flightmode.postgres.restore.tables.parse_dump_entries import RELATIONS, DumpEntry
 from flightmode.postgres.restore.tables.plan_data_only_copies import truncate_name
 from flightmode.postgres.restore.tables.step_tracker import TableRestoreStep
 from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_qualified_name, render_sql
 
 _PARTS: Final = """
 SELECT c.oid::regclass::text, c.oid, part.owner, t.relname, n.nspname, c.relname,
@@ -90,7 +90,7 @@ async def plan_renames(
         proposed = propose_names(theirs.name, ours.table, theirs.table, old.encoding)
         taken.add(new := next(each for each in proposed if each not in taken))
         kind = "sequence" if theirs.is_sequence else "index"
-        rename = f"ALTER {kind.upper()} {name} RENAME TO {quote_qualified_name(new)};"
+        rename = render_sql(t"ALTER {kind.upper():raw} {name:raw} RENAME TO {new:i};")
         found.steps.append(TableRestoreStep(f"new name of the {kind} {name}", rename, is_required=True))
         found.notes.append(f"The {kind} {name} of the table {theirs.table} is now called {new}.")
         found.sequences.update({name: quote_qualified_name(theirs.schema, new)} if theirs.is_sequence else {})

@@ -9,13 +9,8 @@ from flightmode.errors import RequestWrong
 from flightmode.model.text.plural import format_count
 from flightmode.postgres.restore import large_objects
 from flightmode.postgres.restore.large_objects import LargeObjects
-from flightmode.postgres.restore.run_superuser_queries import PARTS, build_all_rows_query
-from flightmode.postgres.restore.table_restore_outcome import (
-    RestoredTable,
-    SourceTable,
-    TableRestoreOutcome,
-    quote_qualified_name,
-)
+from flightmode.postgres.restore.run_superuser_queries import build_all_rows_query, build_parts_query
+from flightmode.postgres.restore.table_restore_outcome import RestoredTable, SourceTable, TableRestoreOutcome
 from flightmode.postgres.restore.tables.advance_sequences import RestoredSequence, read_sequences
 from flightmode.postgres.restore.tables.copy_rows import RowLoad, plan_row_load
 from flightmode.postgres.restore.tables.name_conflicts import plan_renames
@@ -32,13 +27,13 @@ from flightmode.postgres.restore.tables.select_dependent_objects import (
     select_with_dependencies,
 )
 from flightmode.postgres.restore.tables.step_tracker import StepTracker, TableRestoreStep
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_qualified_name, render_sql
 from flightmode.shell_template import sh
 
 BESIDE: Final = "restored"
 """The schema that we propose for old rows."""
 
-_UNLOGGED: Final = f"{PARTS} WHERE relkind = 'r' AND relpersistence = 'u' ORDER BY 2"
 _IN_SCHEMA: Final = """
 SELECT oid, relname, pg_get_userbyid(relowner) FROM pg_class
 WHERE relnamespace = {} AND relkind IN ('r', 'p') ORDER BY relispartition, relname
@@ -116,7 +111,7 @@ async def _find_requested_entries(
     stored = dict[str, None]()
 
     async def want(table: SourceTable) -> None:
-        for oid, name, kind in await old.query(PARTS.format(quote_literal(table.quoted_name))):
+        for oid, name, kind in await old.query(build_parts_query(table.quoted_name)):
             entry = by_address.get((RELATIONS, oid))
             if entry is None or entry.exists:
                 why = "belongs to an extension" if entry is None else "already exists"
@@ -128,7 +123,7 @@ async def _find_requested_entries(
     for each in named:
         await want(each)
     for schema in schemas:
-        oid = await old.query_value(f"SELECT to_regnamespace({quote_literal(quote_qualified_name(schema))})::oid")
+        oid = await old.query_value(t"SELECT to_regnamespace({quote_qualified_name(schema)})::oid")
         if (home := by_address.get((SCHEMAS, oid))) is None:
             raise RequestWrong(f"there was no schema {schema!r} at that moment")
         wanted[home.number] = home
@@ -167,15 +162,15 @@ async def plan_copies(
 ) -> TableRestorePlan:
     """Plan to put the rows of tables into another schema.  Raises RequestWrong."""
     check_schema_name(schema, old.encoding)
-    is_new = await today.query_value(f"SELECT to_regnamespace({quote_literal(quote_qualified_name(schema))})") is None
+    is_new = await today.query_value(t"SELECT to_regnamespace({quote_qualified_name(schema)})") is None
     taken, planned = list[RestoredTable](), list[TableCopy]()
     for source, name in zip(tables, choose_copy_names(tables, old.encoding), strict=True):
         table = replace(source, schema=schema, name=name)
-        if await today.query_value(f"SELECT to_regclass({quote_literal(table.quoted_name)})") is not None:
+        if await today.query_value(t"SELECT to_regclass({table.quoted_name})") is not None:
             raise build_name_taken_error(table)
         taken.append(await _count_restored_rows(old, table, source))
         planned.append(await plan_copy(source, table, old, today, opens_schema=is_new))
-    make = TableRestoreStep(f"schema {schema}", f"CREATE SCHEMA {quote_qualified_name(schema)};", is_required=True)
+    make = TableRestoreStep(f"schema {schema}", render_sql(t"CREATE SCHEMA {schema:i};"), is_required=True)
     grants = tuple(step for each in planned for step in each.grants)
     last = (*grants, *await _report_unlogged_tables(old, tables))
     selection = RestoreSelection(before_rows=(make,) if is_new else (), last=last)
@@ -186,7 +181,8 @@ async def plan_copies(
 
 async def _report_unlogged_tables(old: DataSession, tables: Sequence[SourceTable]) -> list[TableRestoreStep]:
     """Report the tables and partitions that recovery has emptied."""
-    found = [await old.query(_UNLOGGED.format(quote_literal(each.quoted_name))) for each in tables]
+    unlogged = t"WHERE relkind = 'r' AND relpersistence = 'u' ORDER BY 2"
+    found = [await old.query(t"{build_parts_query(table.quoted_name)} {unlogged}") for table in tables]
     names = dict.fromkeys(name for rows in found for _, name, _ in rows)
     return [_build_unlogged_step(name) for name in names]
 

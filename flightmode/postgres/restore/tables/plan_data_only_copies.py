@@ -4,30 +4,20 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
+from string.templatelib import Template
 from typing import Final
 
 from flightmode.errors import RequestWrong
 from flightmode.postgres.restore.run_superuser_queries import build_all_rows_query
-from flightmode.postgres.restore.table_restore_outcome import SourceTable, quote_qualified_name
+from flightmode.postgres.restore.table_restore_outcome import SourceTable
 from flightmode.postgres.restore.tables.copy_rows import RowLoad
 from flightmode.postgres.restore.tables.step_tracker import TableRestoreStep
 from flightmode.postgres.restore.tables.verify_restored_privileges import list_reader_roles
-from flightmode.postgres.sql.row_transfer_session import DataSession, quote_literal
+from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import render_sql
 
 _NAME_BYTES: Final = 63
 """PostgreSQL cuts longer names, so two of them could become the same."""
-_COLUMNS: Final = """
-WITH RECURSIVE base (number, type, modifier) AS (
-  SELECT attnum, atttypid, atttypmod FROM pg_attribute WHERE attrelid = {0}::regclass
-  UNION ALL SELECT number, typbasetype, typtypmod
-  FROM base JOIN pg_type ON oid = type AND typtype = 'd'
-)
-SELECT quote_ident(attname), format_type(atttypid, atttypmod), coalesce(
-  (SELECT format_type(type, modifier) FROM base WHERE number = attnum AND type < 10000), 'text')
-FROM pg_attribute WHERE attrelid = {0}::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum
-"""
-"""Each column with its type, and a built-in type that holds the same values."""
-_OWNER: Final = "SELECT relowner::regrole::text FROM pg_class WHERE oid = {}::regclass"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,15 +72,33 @@ def _encoded_length(name: str, encoding: str) -> int:
     return len(name.encode(encoding, "replace"))
 
 
+def _build_columns_query(table: str) -> Template:
+    """Each column with its type, and a built-in type that holds the same values."""
+    return t"""
+WITH RECURSIVE base (number, type, modifier) AS (
+  SELECT attnum, atttypid, atttypmod FROM pg_attribute WHERE attrelid = {table}::regclass
+  UNION ALL SELECT number, typbasetype, typtypmod
+  FROM base JOIN pg_type ON oid = type AND typtype = 'd'
+)
+SELECT quote_ident(attname), format_type(atttypid, atttypmod), coalesce(
+  (SELECT format_type(type, modifier) FROM base WHERE number = attnum AND type < 10000), 'text')
+FROM pg_attribute WHERE attrelid = {table}::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum
+"""
+
+
+def _build_owner_query(table: str) -> Template:
+    return t"SELECT relowner::regrole::text FROM pg_class WHERE oid = {table}::regclass"
+
+
 async def plan_copy(
     source: SourceTable, table: SourceTable, old: DataSession, today: DataSession, *, opens_schema: bool
 ) -> TableCopy:
     """Plan one copy.  With `opens_schema`, its readers also get access to its schema."""
-    columns = await old.query(_COLUMNS.format(quote_literal(source.quoted_name)))
+    columns = await old.query(_build_columns_query(source.quoted_name))
     gone = {
         kind
         for _, kind, plain in columns
-        if kind != plain and await today.query_value(f"SELECT to_regtype({quote_literal(kind)})") is None
+        if kind != plain and await today.query_value(t"SELECT to_regtype({kind})") is None
     }
     everything = {kind for _, kind, _ in columns}
     shapes = dict.fromkeys(_build_copy_definition(table, columns, each) for each in (gone, everything))
@@ -98,12 +106,12 @@ async def plan_copy(
     rows = await build_all_rows_query(old, source.quoted_name, names)
     load = RowLoad(f"{rows} AS every", table.quoted_name, names)
     # A role that has lost its access since must not get it back through the copy.
-    is_there = await today.query_value(f"SELECT to_regclass({quote_literal(source.quoted_name)})") is not None
+    is_there = await today.query_value(t"SELECT to_regclass({source.quoted_name})") is not None
     session, name = (today if is_there else old), table.quoted_name
-    owner = await session.query_value(_OWNER.format(quote_literal(source.quoted_name)))
+    owner = await session.query_value(_build_owner_query(source.quoted_name))
     grants = [TableRestoreStep(f"owner of the table {name}", f"ALTER TABLE {name} OWNER TO {owner};")]
     for role in await list_reader_roles(session, source):
-        usage = f"\nGRANT USAGE ON SCHEMA {quote_qualified_name(table.schema)} TO {role};" * opens_schema
+        usage = render_sql(t"\nGRANT USAGE ON SCHEMA {table.schema:i} TO {role:raw};") * opens_schema
         grants.append(TableRestoreStep(f"grant on the table {name}", f"GRANT SELECT ON {name} TO {role};{usage}"))
     return TableCopy(load, tuple(shapes), tuple(grants))
 

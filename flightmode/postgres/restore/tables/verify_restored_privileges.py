@@ -3,10 +3,11 @@
 from typing import Final
 
 from flightmode.postgres.restore.run_superuser_queries import relation_oid_sql
-from flightmode.postgres.restore.table_restore_outcome import SourceTable, quote_qualified_name
+from flightmode.postgres.restore.table_restore_outcome import SourceTable
 from flightmode.postgres.restore.tables.step_tracker import TableRestoreStep
 from flightmode.postgres.restore.unprivileged_session import Restorer
 from flightmode.postgres.sql.row_transfer_session import DataSession
+from flightmode.postgres.sql.templates import quote_qualified_name
 
 _GRANTS: Final = """
 SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS who,
