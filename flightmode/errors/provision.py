@@ -63,7 +63,7 @@ class StepFailed(ProvisionError):
 
 
 class WheelRefused(ProvisionError):
-    """A wheel lacks the hash in Flightmode's lock, or does not belong to this Flightmode. No host got it."""
+    """A download for the hosts lacks the hash in Flightmode's lock, or is of another Flightmode. No host got it."""
 
     code = "FM862"
     exit_status = 65

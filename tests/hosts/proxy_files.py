@@ -3,10 +3,10 @@
 import shlex
 
 from flightmode.config.derived.derived_values import list_database_nodes
+from flightmode.model.hosts.host_process_releases import release_python_argv
 from flightmode.model.node_users import PROXY_USER
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.provision.desired.desired_state import PROXY
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 
@@ -41,7 +41,7 @@ def check_host_files(me: Founder, node: str) -> None:
     assert users.split() == [PROXY_USER, PROXY_USER, "postgres"]
 
     def log_in() -> str:
-        return me.hosts.ssh(node, shlex.join([PYTHON, "-c", _LOG_IN])).strip()
+        return me.hosts.ssh(node, shlex.join(release_python_argv("-c", _LOG_IN))).strip()
 
     assert "authentication failed" in log_in()
     me.hosts.ssh(node, f"""echo '"marker" "m"' >> {_USERS}; kill -HUP {_MAIN}""")

@@ -25,6 +25,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.heartbeat.datagram import HeartbeatMessage, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel
 from flightmode.model.app import cache
+from flightmode.model.hosts.host_process_releases import release_python_argv
 from flightmode.model.web.staging_site import authorization_header
 from flightmode.operations.clients.ssh import tunnel_to_etcd
 from flightmode.operations.database_url_and_shell import default_database
@@ -32,7 +33,6 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.cache.provision.credentials import derive_password
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.hosts.machines import Founder
 from tests.wait import until_blocking
 
@@ -204,7 +204,7 @@ def _try_heartbeat_key(me: Founder, home: Path) -> dict[str, bool]:
     for name, node in load_cluster_dir(me.toml).config.nodes.items():
         if name != primary:
             words = (node.host, str(node.heartbeat_port), base64.b64encode(beat).decode())
-            said = me.hosts.ssh(primary, shlex.join([PYTHON, "-c", _BEAT, *words]))
+            said = me.hosts.ssh(primary, shlex.join(release_python_argv("-c", _BEAT, *words)))
             found[f"heartbeat key at {name}"] = said.strip() == "open"
     return found
 
@@ -247,7 +247,7 @@ def _try_passphrase(me: Founder, home: Path) -> dict[str, bool]:
     if load_cluster_dir(me.toml).config.backup.kind is None:
         return {}
     primary, passphrase = me.primary, _read(home, "backup-passphrase")
-    said = me.hosts.ssh(primary, shlex.join([PYTHON, "-c", _OPEN_BACKUPS, primary, passphrase]))
+    said = me.hosts.ssh(primary, shlex.join(release_python_argv("-c", _OPEN_BACKUPS, primary, passphrase)))
     assert said.strip() != "0"
     return {"passphrase": said.strip() != "refused"}
 

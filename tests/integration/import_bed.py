@@ -13,10 +13,10 @@ import psycopg
 import tomlkit
 
 from bench.harness.postgres_servers import Server, give, room
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.provision.desired.desired_state import ETC
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from tests.integration.ssh_server import ssh_server
 
 PASSWORD = "s3cr'et \\pass@word/"
@@ -96,7 +96,7 @@ async def over_ssh(path: Path) -> AsyncIterator[None]:
     reads_all = "setpriv --securebits=+no_setuid_fixup " if os.geteuid() == 0 else ""
 
     def rewritten(line: str) -> str:
-        return line.replace(PYTHON, reads_all + sys.executable).replace(ETC, str(home))
+        return line.replace(RELEASE_PYTHON, reads_all + sys.executable).replace(ETC, str(home))
 
     hosts = [each.host for each in load_cluster_dir(path).config.nodes.values()]
     async with ssh_server(home / "key", rewritten, hosts) as port:

@@ -21,6 +21,7 @@ import tomlkit
 from bench.harness.ports import free_port
 from flightmode.daemon import proxy as daemon
 from flightmode.errors import DatabaseNotMade, ExtensionMissing
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.operations.clients.psql import SuperuserPsql
 from flightmode.operations.credentials.rotate_app_password import PasswordChange
 from flightmode.operations.database_url_and_shell import database_url
@@ -31,7 +32,6 @@ from flightmode.pki import write_private
 from flightmode.provision.commands import psql_commands
 from flightmode.provision.desired.desired_state import ETC, DesiredHost
 from flightmode.provision.host_file_bundle import load_host_bundle
-from flightmode.provision.service_probes import service_health_scripts
 from flightmode.proxy.rust_proxy_settings import ProxyPaths
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from tests.integration.postgres_server import Machine, Node
@@ -52,7 +52,7 @@ class ThisMachine:
     etc: Path
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0) -> RemoteCommandResult:
-        line = command.replace(service_health_scripts.PYTHON, sys.executable).replace(ETC, str(self.etc))
+        line = command.replace(RELEASE_PYTHON, sys.executable).replace(ETC, str(self.etc))
         done = await asyncio.to_thread(
             subprocess.run, ["sh", "-c", line], input=stdin, capture_output=True, timeout=within_s
         )

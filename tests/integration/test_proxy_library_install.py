@@ -17,6 +17,7 @@ from chaos.programs import bin_dir
 from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.proxy_library import build
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 from flightmode.postgres.proxy_library.headers import find_header_dirs
 from flightmode.postgres.proxy_library.install import install_library
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME, PostgresInstallation, read_installation
@@ -109,14 +110,14 @@ def test_a_bad_build_leaves_the_old_file(
     before = postgres.library.read_bytes(), {*postgres.modules_dir.iterdir()}
     (tmp_path / "bad.c").write_text(MODULE % body)
     monkeypatch.setattr(build, "SOURCES", tmp_path)
-    with pytest.raises(PostgresCommandFailed, match=said):
+    with pytest.raises(LibraryBuildFailed, match=said):
         install_library(postgres, "postgres", default_cache_dir())
     assert (postgres.library.read_bytes(), {*postgres.modules_dir.iterdir()}) == before
 
 
 def test_an_own_build_without_headers_is_named(room: Path, postgres: PostgresInstallation) -> None:
     own = replace(postgres, version="postgres (PostgreSQL) 15.4", server_include_dir=room)
-    with pytest.raises(PostgresCommandFailed, match="has no C headers"):
+    with pytest.raises(LibraryBuildFailed, match="has no C headers"):
         find_header_dirs(own, room)
 
 

@@ -9,6 +9,9 @@ RELEASES: Final = "/opt/flightmode"
 """Holds one virtual environment for each release, with that release's own Python in `python/`."""
 CURRENT: Final = f"{RELEASES}/current"
 """A link to the release that is started next."""
+RELEASE_PYTHON: Final = f'"$(readlink {CURRENT})/bin/python3"'
+"""A shell word for the current release's Python.  One that starts through the link keeps the link in `sys.path`,
+so after an upgrade its late imports would come from another release."""
 AGAIN: Final = ".again"
 """The suffix of a release that was installed again, beside its damaged copy."""
 
@@ -31,6 +34,11 @@ class HostProcess:
     release: str
     replaced: bool = False
     """Whether this is an old proxy that a new one has replaced. It exits after its last client."""
+
+
+def release_python_argv(*arguments: str) -> tuple[str, ...]:
+    """Return a command that runs `RELEASE_PYTHON`, for a caller that is no shell."""
+    return ("/bin/sh", "-c", f'exec {RELEASE_PYTHON} "$@"', "sh", *arguments)
 
 
 def release_from_path(path: str) -> str:

@@ -10,6 +10,7 @@ from flightmode.backups.pgbackrest.ancestry import ancestry_up_to_passphrase, lo
 from flightmode.backups.pgbackrest.settings import PASSPHRASE, RENEWALS
 from flightmode.errors import StepFailed, shell_quote
 from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.credentials.renewal_record import RenewalRecord, write_secret
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -19,7 +20,6 @@ from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.pki import read_private_text, read_secret
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired.desired_state import TOML
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 
 WORKER: Final = "flightmode.daemon.passphrase_worker"
 _BACKUP_S: Final = 48 * 3600.0
@@ -69,7 +69,7 @@ class PassphraseChange:
         return str(primary)
 
     async def _run_worker_on_node(self, node: str, **request: object) -> str:
-        command = shlex.join([PYTHON, "-I", "-m", WORKER, TOML, node])
+        command = f"{RELEASE_PYTHON} -I -m {shlex.join([WORKER, TOML, node])}"
         given = json.dumps({**request, "wait_s": self.wait_s}).encode()
         async with self.access.connect_to_hosts(
             self.cluster_dir, [load_desired_host(self.cluster_dir, node)]

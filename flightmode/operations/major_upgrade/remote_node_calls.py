@@ -10,7 +10,7 @@ from typing import Any, Final
 from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import MajorRehearsalFailed, RequestWrong
 from flightmode.model.cluster.old_sentences import list_left_work
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import release_python_argv
 from flightmode.model.postgres.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
 from flightmode.operations.backups.list_and_request import fetch_backups, request_backup
@@ -190,7 +190,7 @@ class MajorUpgradeNodes:
 
     async def _run_trial_on_node(self, remote: RemoteHost, order: str, name: str, major: int) -> dict[str, Any]:
         """Run `daemon/major_trial.py` on that node.  Raises MajorRehearsalFailed."""
-        program = (f"{CURRENT}/bin/python3", "-I", "-m", "flightmode.daemon.major_trial")
+        program = release_python_argv("-I", "-m", "flightmode.daemon.major_trial")
         command = render_as_agent(self.cluster_dir.config, (*program, order, name, str(major)))
         ran = await remote.run(command, within_s=LASTS_WITHIN_S)
         said: dict[str, Any] = {"error": ran.err.strip()[-_TAIL:], "hint": "flightmode upgrade"}

@@ -10,7 +10,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 from flightmode.postgres.proxy_library.headers import find_header_dirs
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, run_tool
 
@@ -51,9 +51,9 @@ def _append_checksum(compiled: bytes, build_id: bytes) -> bytes:
 
 
 def compile_library(postgres: PostgresInstallation, target: Path, cache: Path, flags: Sequence[str] = ()) -> None:
-    """Write the library to `target`.  The caller holds the lock of `cache`.  Raises PostgresCommandFailed."""
+    """Write the library to `target`.  The caller holds the lock of `cache`.  Raises LibraryBuildFailed."""
     if shutil.which("gcc") is None:
-        raise PostgresCommandFailed("the proxy's library needs a C compiler", hint="apt-get install gcc libc6-dev")
+        raise LibraryBuildFailed("the proxy's library needs a C compiler", hint="apt-get install gcc libc6-dev")
     includes = [f"-isystem{directory}" for directory in find_header_dirs(postgres, cache)]
     sources = dict(_read_sources())
     with tempfile.TemporaryDirectory(dir=cache) as work:

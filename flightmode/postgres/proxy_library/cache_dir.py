@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 
 ROOTS_CACHE: Final = Path("/var/cache/flightmode-proxy-library")
 
@@ -22,12 +22,12 @@ def default_cache_dir() -> Path:
 def lock_cache_dir(cache: Path) -> Iterator[None]:
     """Make the directory, and wait until no other process works in it.
 
-    Raises PostgresCommandFailed if another user could have put programs there.
+    Raises LibraryBuildFailed if another user could have put programs there.
     """
     cache.mkdir(mode=0o755, exist_ok=True)
     found = cache.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & 0o022:
-        raise PostgresCommandFailed(f"another user can change {cache}", hint=f"sudo rm -r {cache}")
+        raise LibraryBuildFailed(f"another user can change {cache}", hint=f"sudo rm -r {cache}")
     cache.chmod(0o755)
     lock = os.open(cache / "lock", os.O_CREAT | os.O_RDWR, 0o600)
     try:

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, run_tool
 from flightmode.process import durable_write
 
@@ -21,7 +21,7 @@ _OTHER_PACKAGES: Final = ("libssl-dev", "krb5-multidev")
 
 
 def find_header_dirs(postgres: PostgresInstallation, cache: Path) -> list[Path]:
-    """Return the directories that the compiler must search.  Raises PostgresCommandFailed.
+    """Return the directories that the compiler must search.  Raises LibraryBuildFailed.
 
     Fetched headers stay in `cache`, whose lock the caller holds.
     """
@@ -29,7 +29,7 @@ def find_header_dirs(postgres: PostgresInstallation, cache: Path) -> list[Path]:
     if packaged is None:
         if not (postgres.server_include_dir / "postgres.h").exists():
             problem = f"the PostgreSQL in {postgres.bin_dir} has no C headers in {postgres.server_include_dir}"
-            raise PostgresCommandFailed(problem, hint="flightmode explain FM676")
+            raise LibraryBuildFailed(problem, hint="flightmode explain FM676")
         return [postgres.server_include_dir, postgres.include_dir, _write_xlocale_header(cache)]
     home = cache / f"headers-{hashlib.sha256(postgres.version.encode()).hexdigest()[:16]}"
     if not home.exists():
@@ -55,7 +55,7 @@ def _fetch_headers(package: str, version: str, home: Path) -> None:
             shutil.chown(work / "debs", "_apt")
         try:
             run_tool("apt-get", "download", "-q", f"{package}={version}", *_OTHER_PACKAGES, cwd=work / "debs")
-        except PostgresCommandFailed:
+        except LibraryBuildFailed:
             _download_with_new_lists(package, version, work)
         for archive in work.glob("debs/*.deb"):
             run_tool("dpkg-deb", "--extract", archive, work / "unpacked")
@@ -72,7 +72,7 @@ def _download_with_new_lists(package: str, version: str, work: Path) -> None:
     own = ("-c", work / "apt.conf")
     try:
         run_tool("apt-get", *own, "update", "-q")
-    except PostgresCommandFailed:
+    except LibraryBuildFailed:
         # One dead source fails the update, although the others have their lists.
         if not run_tool("apt-cache", *own, "madison", package).strip():
             raise

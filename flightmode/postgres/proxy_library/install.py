@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.proxy_library.build import compile_library, has_current_library
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_cache_dir
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 from flightmode.postgres.proxy_library.installation import LIBRARY_NAME, PostgresInstallation, read_installation
 from flightmode.postgres.proxy_library.trial_login import try_login
 from flightmode.process import durable_write
@@ -21,7 +21,7 @@ _WAY_OUT: Final = "To go on without the library, set proxy.server_library = fals
 
 
 def install_library(postgres: PostgresInstallation, user: str, cache: Path) -> None:
-    """Build, try and install the library, unless it is current.  Raises PostgresCommandFailed, OSError.
+    """Build, try and install the library, unless it is current.  Raises LibraryBuildFailed, OSError.
 
     A failure leaves the old file in place.  Sessions that have loaded the old one keep it.
     """
@@ -63,5 +63,5 @@ def main() -> None:
             postgres.library.unlink(missing_ok=True)
         elif not has_current_library(postgres):
             sys.exit(f"{postgres.library} is missing or outdated")
-    except (PostgresCommandFailed, OSError) as failure:
+    except (LibraryBuildFailed, OSError) as failure:
         sys.exit(f"{failure}\n{_WAY_OUT}")

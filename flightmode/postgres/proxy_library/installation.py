@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 
 LIBRARY_NAME: Final = "flightmode_1"
 _TIMEOUT_S: Final = 300
@@ -30,7 +30,7 @@ class PostgresInstallation:
 
 
 def read_installation(bin_dir: Path) -> PostgresInstallation:
-    """Describe the PostgreSQL whose programs are in `bin_dir`.  Raises PostgresCommandFailed."""
+    """Describe the PostgreSQL whose programs are in `bin_dir`.  Raises LibraryBuildFailed."""
     options = ("--bindir", "--pkglibdir", "--sharedir", "--includedir", "--includedir-server")
     directories = run_tool(bin_dir / "pg_config", *options).splitlines()
     # Debian's pg_config comes with the client, whose minor version can differ from the server's.
@@ -39,14 +39,14 @@ def read_installation(bin_dir: Path) -> PostgresInstallation:
 
 
 def run_tool(*argv: str | Path, cwd: Path = Path("/")) -> str:
-    """Run a step of the build, and return its output.  Raises PostgresCommandFailed."""
+    """Run a step of the build, and return its output.  Raises LibraryBuildFailed."""
     env = os.environ | {"LC_ALL": "C"}
     try:
         ran = subprocess.run(
             argv, stdin=subprocess.DEVNULL, capture_output=True, cwd=cwd, env=env, umask=0o022, timeout=_TIMEOUT_S
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise PostgresCommandFailed(f"could not run {argv[0]}: {error}") from error
+        raise LibraryBuildFailed(f"could not run {argv[0]}: {error}") from error
     if ran.returncode != 0:
-        raise PostgresCommandFailed(f"{argv[0]} failed: {ran.stderr.decode(errors='replace').strip()[-2000:]}")
+        raise LibraryBuildFailed(f"{argv[0]} failed: {ran.stderr.decode(errors='replace').strip()[-2000:]}")
     return ran.stdout.decode(errors="replace")

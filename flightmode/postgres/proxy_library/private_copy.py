@@ -9,8 +9,10 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
+from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.proxy_library.build import compile_library, compute_build_id, has_current_library
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_cache_dir
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 from flightmode.postgres.proxy_library.installation import PostgresInstallation, read_installation
 from flightmode.process import durable_write
 
@@ -25,6 +27,13 @@ def bin_dir_with_library(bin_dir: Path, flags: Sequence[str] = (), cache: Path |
     That is `bin_dir` itself if it has this build.  Otherwise it is a copy, which later calls reuse.
     `flags` go to the compiler.  Processes may call this at the same time.  Raises PostgresCommandFailed.
     """
+    try:
+        return _find_or_make_copy(bin_dir, flags, cache)
+    except LibraryBuildFailed as failure:
+        raise PostgresCommandFailed(str(failure), hint=failure.hint) from failure
+
+
+def _find_or_make_copy(bin_dir: Path, flags: Sequence[str], cache: Path | None) -> Path:
     postgres = read_installation(bin_dir)
     if has_current_library(postgres, flags):
         return bin_dir

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
 
 # The script ends its server even if our process is killed.
 TRIAL_SCRIPT: Final = """set -e
@@ -25,7 +25,7 @@ PGOPTIONS="-c session_preload_libraries=$1 -c flightmode.receipts=on" psql -Xqc 
 
 
 def try_login(bin_dir: Path, module: str, user: str) -> None:
-    """Log in with this module of the server's, and commit.  Raises PostgresCommandFailed.
+    """Log in with this module of the server's, and commit.  Raises LibraryBuildFailed.
 
     If we are root, the server runs as `user`.  It listens only in a directory that no other user can enter.
     """
@@ -44,7 +44,7 @@ def try_login(bin_dir: Path, module: str, user: str) -> None:
         )
     if ran.returncode != 0:
         said = ran.stderr.decode(errors="replace").strip()[-900:]
-        raise PostgresCommandFailed(f"a login with the new library failed, so it was not installed: {said}")
+        raise LibraryBuildFailed(f"a login with the new library failed, so it was not installed: {said}")
 
 
 @contextmanager

@@ -20,9 +20,13 @@ from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, member_slot
 from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, ETCD, FENCE, STAND_IN, UNITS, DesiredHost
-from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument, render_node_sandbox
+from flightmode.provision.desired.systemd_units import (
+    escape_specifiers,
+    quote_argument,
+    render_node_sandbox,
+    render_python_command,
+)
 from flightmode.provision.facts.host_facts import ADOPTION, DebianCluster
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from flightmode.provision.step import ProvisionStep
 
 SERVES_WITHIN_S = 60
@@ -132,7 +136,7 @@ Description=Flightmode tries whether PostgreSQL starts
 [Service]
 Type=oneshot
 User={escape_specifiers(config.postgres.user)}
-ExecStart={PYTHON} -m flightmode.daemon.trial_start {quote_argument(wanted.name)}
+ExecStart={render_python_command("-m", "flightmode.daemon.trial_start", wanted.name)}
 StandardError=truncate:{_ROOM}/tried
 TimeoutStartSec=300
 {render_node_sandbox(config, wanted.name)}"""

@@ -6,7 +6,7 @@ from flightmode.config import Config
 from flightmode.config.derived.derived_values import etcd_endpoints
 from flightmode.config.derived.etcd_command import etcd_argv, etcd_environment, etcd_initial_cluster
 from flightmode.model.cluster.etcd_start import ENDPOINTS_VARIABLE, GUARD_DIR, STARTS
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASE_PYTHON
 from flightmode.provision.desired.kept_memory import ETCD_KEEPS_MB
 from flightmode.provision.desired.systemd_units import (
     AFTER_NETWORK,
@@ -24,7 +24,7 @@ _ETCD_DATA = Path("/var/lib/flightmode-etcd")
 # A host may keep a release that has no guard, or return to one.
 _GUARDS_ETCD = (
     f'ls {CURRENT}/lib/python3*/site-packages/flightmode/daemon/etcd_guard.py >/dev/null 2>&1 || exec "$@"; '
-    f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.etcd_guard start {GUARD_DIR} "$@"'
+    f'exec {RELEASE_PYTHON} -I -m flightmode.daemon.etcd_guard start {GUARD_DIR} "$@"'
 )
 _COUNTS_ONLY_CRASHES = f'[ "$EXIT_CODE" != killed ] || rm -f /run/{_ETCD_DATA.name}/{STARTS}'
 

@@ -9,7 +9,6 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.hosts.config_referenced_file import FileReader
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.node_users import PROXY_FILES_SOCKET, PROXY_FILES_UNIT, PROXY_USER
 from flightmode.provision.desired.desired_state import (
     ETC,
@@ -27,7 +26,7 @@ from flightmode.provision.desired.systemd_units import (
     OPENS_SECRETS,
     PROXY_HOME,
     escape_specifiers,
-    quote_argument,
+    render_python_command,
     render_sandbox_options,
 )
 
@@ -73,7 +72,7 @@ CollectMode=inactive-or-failed
 
 [Service]
 User={escape_specifiers(config.postgres.user)}
-ExecStart={CURRENT}/bin/python3 -I -m flightmode.process.send_files {" ".join(map(quote_argument, paths))}
+ExecStart={render_python_command("-I", "-m", "flightmode.process.send_files", *paths)}
 StandardOutput=socket
 StandardError=journal
 RuntimeMaxSec=60

@@ -10,6 +10,7 @@ from flightmode.config import Config, locations_of
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.drills.drill_fault import NODE_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
+from flightmode.model.hosts.host_process_releases import release_python_argv
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.provision.desired.kept_memory import AGENT_KEEPS_MB
 from flightmode.witness_wal.commands import send_arguments, serve_arguments
@@ -143,6 +144,11 @@ _LOAD = "/usr/sbin/nft -f /etc/flightmode/firewall.nft"
 # resolve), the loaded rules stay.
 _THERE = "/usr/sbin/nft list table inet flightmode_firewall >/dev/null"
 BEHIND_FIREWALL = f'ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"\n'
+
+
+def render_python_command(*arguments: str) -> str:
+    """Render a unit's command line that runs the current release's Python."""
+    return " ".join(map(quote_argument, release_python_argv(*arguments)))
 
 
 def quote_argument(word: str) -> str:

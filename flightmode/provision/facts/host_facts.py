@@ -106,8 +106,6 @@ class HostFacts:
     distribution: str = ""
     version: str = ""
     machine: str = ""
-    python: str = ""
-    """`3.11`; empty: none yet."""
     free_mb: int = 0
     free_in: str = "/var/lib"
     """The directory whose file system has `free_mb`."""
@@ -332,7 +330,6 @@ def _build_facts(found: Mapping[str, list[str]], answer: str) -> HostFacts:
         distribution=one("os", "?"),
         version=next((version for _, version in rows("os", 2)), ""),
         machine=one("machine", ""),
-        python=one("python", ""),
         free_mb=free_mb,
         free_in=free_in,
         memory_mb=int(one("memory", "0")) or None,

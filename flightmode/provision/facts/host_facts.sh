@@ -5,7 +5,6 @@
 echo "os ${ID:-?} ${VERSION_ID:-?}"
 echo "machine $(uname -m)"
 echo "clock $(date +%s.%N)"
-python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
 [ ! -e @current@/@complete@ ] || echo "release $(readlink @current@)"
 pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
 echo "fence $(head -zn1 "/proc/${pid:-0}/cmdline" 2>/dev/null | tr -d '\0')"

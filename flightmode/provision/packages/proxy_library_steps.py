@@ -31,10 +31,10 @@ COMPILER: Final = ("gcc", "libc6-dev")
 _GET_COMPILER: Final = (
     f"if ! command -v gcc >/dev/null || [ ! -e /usr/include/stdlib.h ]; then {install_command(COMPILER)}; fi"
 )
+_MODULES: Final = ("__init__", "build", "cache_dir", "failure", "headers", "install", "installation", "trial_login")
 _PACKED: Final = (
-    "errors/*.py",
     "process/durable_write.py",
-    "postgres/proxy_library/*.py",
+    *(f"postgres/proxy_library/{name}.py" for name in _MODULES),
     "postgres/proxy_library/*.[ch]",
 )
 _MAIN: Final = b"from flightmode.postgres.proxy_library.install import main\nmain()\n"

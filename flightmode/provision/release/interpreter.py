@@ -42,8 +42,7 @@ def choose_interpreters(locked: Sequence[LockedPython]) -> dict[str, Interpreter
         return _read_list(Path(mirror))
     if not mirror.startswith(("https://", "file:///")):
         raise RequestWrong(
-            f"{MIRROR} must begin with https:// or file:///, or be the path of a list that ends in .json",
-            hint=f"unset {MIRROR}",
+            f"{MIRROR} must begin with https:// or file:///, or be the path of a list that ends in .json"
         )
     return {
         python.machine: Interpreter(python.version, f"{mirror.rstrip('/')}/{python.path}", python.sha256)
@@ -107,6 +106,6 @@ def _download(interpreter: Interpreter) -> bytes:
         raise WheelRefused(
             f"{without_login} does not have the SHA-256 {interpreter.sha256}, so no host got it. The file is "
             f"damaged, or somebody has replaced it. Try again, or name another mirror in {MIRROR}",
-            hint=f"printenv {MIRROR}",
+            hint=f"flightmode explain {WheelRefused.code}",
         )
     return archive

@@ -9,14 +9,13 @@ import shlex
 from dataclasses import replace
 
 from flightmode.config import Config
-from flightmode.model.hosts.host_process_releases import RELEASES
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.provision.credentials.app_login_passwords import proxy_host
 from flightmode.provision.desired.desired_state import ETC, WAL_UNITS, DesiredHost
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.service_probes import try_proxy_login
 
-PYTHON = f"{RELEASES}/current/bin/python3"
 _QUERY = """
 import psycopg
 with open({secret!r}) as file:
@@ -51,7 +50,7 @@ def render_service_check(config: Config, wanted: DesiredHost) -> str:
     ]
     if wanted.has_proxy:
         lines.append(
-            f"said=$(timeout 10 {PYTHON} -c {shlex.quote(render_proxy_probe(config))} 2>&1) || "
+            f"said=$(timeout 10 {RELEASE_PYTHON} -c {shlex.quote(render_proxy_probe(config))} 2>&1) || "
             'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
         )
     return "\n".join((*lines, _render_part_checks(config, wanted)))
@@ -93,7 +92,7 @@ def login_test_command(config: Config, role: str) -> str:
     names = [name for name in owned if name in served or (config.proxy.hba and not served)]
     dbname = [*names, *served, "postgres"][0]
     where = {"host": proxy_host(config), "port": config.proxy.port, "dbname": dbname, "user": role}
-    return shlex.join([PYTHON, "-c", inspect.getsource(try_proxy_login), json.dumps(where)])
+    return f"{RELEASE_PYTHON} -c {shlex.join([inspect.getsource(try_proxy_login), json.dumps(where)])}"
 
 
 def parse_service_problems(answer: str) -> tuple[str, ...]:

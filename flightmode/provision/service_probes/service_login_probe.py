@@ -12,11 +12,11 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Final
 
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.provision.service_probes import try_service_logins
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 
 PROGRAM: Final = inspect.getsource(try_service_logins)
-COMMAND: Final = shlex.join([PYTHON, "-I", "-c", PROGRAM])
+COMMAND: Final = f"{RELEASE_PYTHON} -I -c {shlex.quote(PROGRAM)}"
 
 
 class PortProtocol(StrEnum):

@@ -68,7 +68,6 @@ def done(host: DesiredHost) -> HostFacts:
     units |= {name: UnitState("masked", "inactive") for name in host.masked}
     return replace(
         BARE,
-        python="3.11",
         release=RELEASE,
         packages=frozenset({*host.packages, "chrony"}),
         kernel=host.kernel,

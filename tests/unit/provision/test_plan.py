@@ -304,7 +304,6 @@ ANSWER = """\
 os debian 12
 machine x86_64
 clock 1764000000.25
-python 3.11
 free 51234
 release /opt/flightmode/0.1.0-abc
 fence /opt/flightmode/0.0.9-old/bin/flightmode-fence (deleted)
@@ -336,7 +335,7 @@ end
 def test_the_answer_of_a_host_is_read() -> None:
     facts = parse_facts(ANSWER)
     assert facts is not None
-    assert (facts.distribution, facts.version, facts.python) == ("debian", "12", "3.11")
+    assert (facts.distribution, facts.version) == ("debian", "12")
     assert facts.fsync_ms == 1.25
     assert facts.release == RELEASE
     assert facts.packages == {"etcd-server"}

@@ -10,7 +10,7 @@ from flightmode.config.derived.derive_staging_config import derive_staging_confi
 from flightmode.config.derived.derived_values import jobs_of
 from flightmode.model.app.app_paths import STAGING
 from flightmode.model.hosts.durable_shell import render_flush
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON, release_python_argv
 from flightmode.parts.app.images.image_access import ENTER_PROGRAM
 from flightmode.parts.app.provision.environment import render_environment_file
 from flightmode.parts.app.provision.staging_site_isolation import (
@@ -28,7 +28,6 @@ from flightmode.provision.desired.systemd_units import quote_argument
 from flightmode.shell_template import sh
 from flightmode.store import codec
 
-_PYTHON: Final = f"{CURRENT}/bin/python3"
 """Flightmode's own, which has psycopg."""
 _LOG_IN: Final = """import os, sys, psycopg
 try:
@@ -49,7 +48,7 @@ rm -f {STAGING.current_link} {STAGING.deploy_record_file} {STAGING.passed_marker
 def derive_site_config(config: Config) -> Config:
     """Return the site's settings, in which each of its jobs is a worker that waits for its time."""
     site = derive_staging_config(config)
-    program = (_PYTHON, "-I", "-m", "flightmode.daemon.staging_job")
+    program = release_python_argv("-I", "-m", "flightmode.daemon.staging_job")
     jobs = {f"job.{each.name}": join((*program, codec.dump(each).decode())) for each in jobs_of(site)}
     app = site.app.model_copy(update={"workers": site.app.workers | jobs})
     return site.model_copy(update={"app": app})
@@ -70,7 +69,7 @@ def list_site_files(config: Config, variables: Mapping[str, str], copy_at: tuple
     ]
 
 
-def render_cache_command(site: Config, port: int, python: str = _PYTHON) -> str:
+def render_cache_command(site: Config, port: int, python: str = RELEASE_PYTHON) -> str:
     """Render the command of a cache that saves nothing.  Its own eviction would drop queues."""
     evict = f"{python} -I -m flightmode.daemon.staging_cache {port} {choose_eviction(site)}"
     options = f"--bind 127.0.0.1 --port {port} --maxmemory 32mb --maxmemory-policy noeviction"
@@ -109,4 +108,4 @@ def log_in_to_copy(site: Config) -> str:
     words = ["systemd-run", "--quiet", "--collect", *(f"--property={each}" for each in lines)]
     return sh(t"""systemctl start {FIREWALL_UNIT}
 {cache:raw}install -m 600 /dev/null {log}
-{words} {_PYTHON} -I -c {_LOG_IN} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}""")
+{words} {RELEASE_PYTHON:raw} -I -c {_LOG_IN} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}""")

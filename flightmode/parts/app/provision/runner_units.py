@@ -7,7 +7,6 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.model.app.app_report import RUNNER_REFUSES, RUNNER_TOKEN, RUNNER_WANTED
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.pki.passwords import HEARTBEAT_KEY, read_secret
 from flightmode.pki.revoked_serials import REVOKED, read_serials, render_serials
 from flightmode.pki.runner_token import derive_runner_token
@@ -21,7 +20,7 @@ from flightmode.provision.desired.desired_state import (
     Ownership,
     unit_files,
 )
-from flightmode.provision.desired.systemd_units import ALWAYS, quote_argument
+from flightmode.provision.desired.systemd_units import ALWAYS, quote_argument, render_python_command
 
 RUNNER_TRIGGER: Final = "flightmode-release-runner.path"
 RUNNER_UNIT: Final = "flightmode-release-runner.service"
@@ -50,7 +49,7 @@ def _render_runner_unit(machine: str) -> str:
     The request stays until the runner has ended, in whatever way.  If a call still waits then, the
     proxy asks again.  A limit on starts would stop the trigger for good.  `User=` sets `HOME`.
     """
-    command = f"{CURRENT}/bin/python3 -I -m flightmode.daemon.release_runner"
+    command = render_python_command("-I", "-m", "flightmode.daemon.release_runner")
     return f"""[Unit]
 Description=Flightmode: runs the steps of a release
 CollectMode=inactive-or-failed

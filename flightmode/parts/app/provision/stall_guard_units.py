@@ -4,14 +4,14 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.app import app_paths, app_report, cache
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired.systemd_units import quote_argument
 
 STALL_TIMER: Final = "flightmode-stall-guard.timer"
 STALL_UNIT: Final = "flightmode-stall-guard.service"
-_PROGRAM: Final = f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.stall_guard'
+_PROGRAM: Final = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.stall_guard"
 
 STALL_TIMER_TEXT: Final = """[Unit]
 Description=Flightmode: looks for stalled workers, every minute

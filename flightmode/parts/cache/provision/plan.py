@@ -7,10 +7,11 @@ from flightmode.config import Config
 from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache as names
 from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
-from flightmode.provision.service_probes.service_health_scripts import KNOCK, PYTHON
+from flightmode.provision.service_probes.service_health_scripts import KNOCK
 from flightmode.provision.step import ProvisionStep
 from flightmode.shell_template import sh
 
@@ -136,6 +137,6 @@ def check_services(config: Config, wanted: DesiredHost) -> Iterator[str]:
     if PROXY in wanted.units:
         knock = KNOCK.format(host="127.0.0.1", port=config.cache.port, hello=b"PING\r\n")
         yield sh(
-            t"timeout 10 {PYTHON} -c {knock} >/dev/null 2>&1 || "
+            t"timeout 10 {RELEASE_PYTHON:raw} -c {knock} >/dev/null 2>&1 || "
             t'echo "its CACHE_URL reaches no server: flightmode explain FM780"'
         )

@@ -4,7 +4,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.app.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.cache.provision.conf import replica_buffer_mb
 from flightmode.provision.desired.nftables import render_allow_rules
 from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
@@ -12,7 +12,7 @@ from flightmode.provision.desired.systemd_units import quote_argument, render_sa
 RULES: Final = f"{DIRECTORY}/rules.nft"
 TABLE: Final = "inet flightmode_cache"
 LOAD_RULES: Final = f"/usr/sbin/nft -f {RULES}"
-_RUN_MODULE: Final = f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon'
+_RUN_MODULE: Final = f"{RELEASE_PYTHON} -I -m flightmode.daemon"
 _AS_USER: Final = f"runuser -u {USER} -- {_RUN_MODULE}"
 RELOAD_SERVER: Final = f"{_AS_USER}.cache reload-server {DIRECTORY}"
 RELOAD_PROXY: Final = f"{_AS_USER}.cache_proxy {DIRECTORY} {PROXY_RUN_DIR}"

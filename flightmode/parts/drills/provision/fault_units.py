@@ -16,7 +16,6 @@ from flightmode.model.drills.drill_fault import (
     DrillFaultKind,
     fault_runner_socket,
 )
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.model.web import entry_controller_settings
 from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY
@@ -38,7 +37,12 @@ from flightmode.provision.desired.desired_state import (
     HostRole,
     unit_files,
 )
-from flightmode.provision.desired.systemd_units import escape_specifiers, quote_argument, render_sandbox_options
+from flightmode.provision.desired.systemd_units import (
+    escape_specifiers,
+    quote_argument,
+    render_python_command,
+    render_sandbox_options,
+)
 
 RULES: Final = f"{ETC}/fault.nft"
 
@@ -129,7 +133,7 @@ After={runner.name}.socket
 CollectMode=inactive-or-failed
 
 [Service]
-ExecStart={CURRENT}/bin/python3 -I -m flightmode.daemon.fault_runner {" ".join(words)}
+ExecStart={render_python_command("-I", "-m", "flightmode.daemon.fault_runner")} {" ".join(words)}
 ExecStopPost=/bin/sh -c {quote_argument(undo)} {_MARKER}
 RuntimeMaxSec={_HUNG_AFTER_S}
 TimeoutStopSec=20

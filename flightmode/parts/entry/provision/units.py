@@ -5,7 +5,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import list_own_proxies
 from flightmode.model.drills.drill_fault import ENTRY_RUNNER, SOCKET_VARIABLE, fault_runner_socket
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY, RULES, STATE_DIR, USER
 from flightmode.model.web.floating_address import FloatingSettings
@@ -19,7 +19,7 @@ TABLE: Final = "inet flightmode_entry"
 SOFT_STOP_S: Final = 30
 """How long a stopping HAProxy serves the requests under way.  It refuses new connections."""
 
-CONTROL: Final = f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.entry {DIRECTORY}'
+CONTROL: Final = f"{RELEASE_PYTHON} -I -m flightmode.daemon.entry {DIRECTORY}"
 """The controller's shell command.  It names the release itself: through the link, a running process
 would import the modules of a later release."""
 _WITHDRAW: Final = CONTROL.replace("daemon.entry", "daemon.withdraw")

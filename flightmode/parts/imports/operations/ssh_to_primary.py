@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from flightmode.errors import HostUnreachable, ImportFailed, error_from_code
 from flightmode.model.cluster.member import NodeKind
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.database_url_and_shell import connect_to_primary
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -21,7 +22,6 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.imports.postgres.fact_types import ImportRequest
 from flightmode.provision.commands.locale_generation import build_locale_command
 from flightmode.provision.desired.desired_state import ETC
-from flightmode.provision.service_probes.service_health_scripts import PYTHON
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_session import SshSession
 
@@ -63,8 +63,8 @@ async def _send_request(cluster_dir: ClusterDir, request: ImportRequest, report:
     # A node with an older release refuses keys that it does not know.
     words = {key: each for key, each in asdict(request).items() if each not in ((), [])}
     async with connect_to_primary(cluster_dir) as host:
-        argv = ["exec", PYTHON, "-P", "-m", _WORKER, f"{ETC}/flightmode.toml", host.name]
-        process = await host.start_command(shlex.join(argv))
+        argv = ["-P", "-m", _WORKER, f"{ETC}/flightmode.toml", host.name]
+        process = await host.start_command(f"exec {RELEASE_PYTHON} {shlex.join(argv)}")
         try:
             with suppress(BrokenPipeError):
                 # A node that lacks the worker has ended already, and its output says so.

@@ -10,7 +10,7 @@ from flightmode.config.derived.derived_values import jobs_of
 from flightmode.model.app import app_paths
 from flightmode.model.app.app_paths import JOB_SETTINGS
 from flightmode.model.app.jobs import GRACE_S, JobRunnerSettings
-from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASE_PYTHON
 from flightmode.parts.app.provision.temporary_files import render_disk_tmp
 from flightmode.parts.app.provision.units import render_sandbox
 from flightmode.provision.desired.desired_state import (
@@ -32,7 +32,7 @@ SOCKET_UNIT: Final = "flightmode-job.socket"
 SUPERVISOR: Final = "flightmode-job@.service"
 SOCKET: Final = "/run/flightmode-job.sock"
 
-_PROGRAM: Final = f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.jobs'
+_PROGRAM: Final = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.jobs"
 """It names the release itself: through the link, a process could import from a later release."""
 
 _SOCKET_UNIT: Final = f"""[Unit]

@@ -5,11 +5,11 @@ from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.model.backups.staging_copy_record import HOME, SOCKET
-from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.provision.desired.systemd_units import (
     STEWARD_WEIGHT,
     escape_specifiers,
     quote_argument,
+    render_python_command,
     render_sandbox_options,
 )
 
@@ -67,7 +67,7 @@ CollectMode=inactive-or-failed
 [Service]
 User={escape_specifiers(postgres.staging_user)}
 ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"
-ExecStart={CURRENT}/bin/python3 -m flightmode.daemon.staging_runner {words}
+ExecStart={render_python_command("-m", "flightmode.daemon.staging_runner")} {words}
 StandardInput=socket
 StandardError=journal
 KillMode=mixed

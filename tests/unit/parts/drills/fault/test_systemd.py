@@ -34,7 +34,7 @@ class Host:
     """Notes each command, and whether the way back was armed by then."""
 
     def __init__(self, role: str, home: Path, failing: str = "-", fence: int = 0) -> None:
-        scope = parse_scope_args(command(role, "ExecStart")[4:])
+        scope = parse_scope_args(command(role, "ExecStart")[7:])
         (home / "rules").write_text("RULES\n")
         rules = scope.rules and home / "rules"
         self.scope = replace(scope, rules=rules, marker=home / "on")
@@ -110,7 +110,7 @@ def test_a_host_offers_only_the_faults_of_its_role_that_it_can_undo(
 @pytest.mark.parametrize("role", UNITS)
 def test_the_way_back_starts_all_that_died_but_only_after_a_fault(tmp_path: Path, role: str) -> None:
     *shell, script, named = command(role, "ExecStopPost")
-    scope, marker = parse_scope_args(command(role, "ExecStart")[4:]), tmp_path / "on"
+    scope, marker = parse_scope_args(command(role, "ExecStart")[7:]), tmp_path / "on"
     assert named == str(scope.marker)
     # Even if nft fails, the units must start.
     script = script.replace("/usr/sbin/nft", "! echo nft").replace("systemctl", "echo")
