@@ -12,7 +12,7 @@ from flightmode.config import parse_config
 from flightmode.config.derived.derived_values import policy_of
 from tests.unit.commands import flightmode
 
-RECORDED = Path(__file__).parents[1] / "recorded"
+RECORDED = Path(__file__).parents[2] / "stored_data"
 PUBLIC_NODES = ("--database", "ams=203.0.113.1", "--database", "fra=203.0.113.2", "--witness", "wit=203.0.113.3")
 DESCRIBE_THE_CLUSTER = ("cluster", "nodes")
 """These tables say what exists.  `postgres_major` is the version of the data, which no default may change."""

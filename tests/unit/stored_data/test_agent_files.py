@@ -1,6 +1,6 @@
 """This version reads the files and etcd records that an earlier release's agent left.
 
-Each folder of `recorded/` holds them, from a cluster that ran the commit of its name.  Newer fields get their defaults.
+Each of two folders in `tests/stored_data/` has them, from a cluster that ran the commit of its name.
 For 29227828, that commit's codec made the requests, the outcome and `paused.json`, because they last only a moment.
 """
 
@@ -19,9 +19,10 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from flightmode.store.read_freshness_tracker import StoreViewTracker
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.stored_data.compare import STORED
 from tests.unit.postgres.sample_node import CONFIG
 
-VERSIONS = sorted((Path(__file__).parent / "recorded").iterdir())
+VERSIONS = [STORED / "eba9a44", STORED / "29227828"]
 
 pytestmark = pytest.mark.parametrize("room", VERSIONS, ids=lambda room: str(room.name))
 
