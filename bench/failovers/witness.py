@@ -1,11 +1,9 @@
 """Measures what the witness's copy of the WAL costs a healthy cluster.
 
-    ./dev bench witness [--beside CHECKOUT] [--times 5]
+    ./dev bench witness [--times 5]
 
 It prints commits a second, and how long writes stop for three faults: with a healthy witness, one
 that hangs, and one whose WAL takes a round trip of 100 ms.  The clients connect to the nodes.
-
-`--beside` names a checkout of e7cd0cbe.  Its clusters then take turns with this tree's.
 """
 
 import json
@@ -27,10 +25,10 @@ ROOT = Path(__file__).parents[2]
 FIGURES = {"commits a second": ".0f", "switchover": ".2f", "kill": ".2f", "power": ".2f"}
 
 
-def run_round(tree: Path) -> list[dict]:
-    argv = [sys.executable, "-P", Path(__file__).with_name("witness_round.py"), *["older"] * (tree != ROOT)]
-    environment = os.environ | {"PYTHONPATH": str(tree)}
-    with subprocess.Popen(argv, cwd=tree, env=environment, stdout=subprocess.PIPE, text=True) as process:
+def run_round() -> list[dict]:
+    argv = [sys.executable, "-P", Path(__file__).with_name("witness_round.py")]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    with subprocess.Popen(argv, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True) as process:
         try:
             output, _ = process.communicate()
         finally:
@@ -42,16 +40,12 @@ def run_round(tree: Path) -> list[dict]:
     return [json.loads(line) for line in output.splitlines()]
 
 
-def main(
-    beside: Annotated[Path | None, typer.Option(exists=True, file_okay=False, resolve_path=True)] = None,
-    times: Annotated[int, typer.Option(min=1, max=50)] = 5,
-) -> None:
+def main(times: Annotated[int, typer.Option(min=1, max=50)] = 5) -> None:
     """Commits a second and write gaps, by the state of the witness."""
     cases = defaultdict(list)
     for _ in range(times):
-        for tree in (ROOT,) if beside is None else (beside, ROOT):
-            for figures in run_round(tree):
-                cases[figures["case"]].append(figures)
+        for figures in run_round():
+            cases[figures["case"]].append(figures)
     table = Table("", *FIGURES, title=f"median (range) of {times}; gaps in seconds", title_justify="left")
     for case, rounds in cases.items():
         columns = ((form, [each[name] for each in rounds]) for name, form in FIGURES.items())

@@ -1,13 +1,9 @@
-"""Measures one cluster for `witness.py`, and prints a line of JSON for each state of the witness.
-
-It also runs with the `flightmode` of e7cd0cbe, which has other names and no copy of the WAL.
-"""
+"""Measures one cluster for `witness.py`, and prints a line of JSON for each state of the witness."""
 
 import asyncio
 import json
 import re
 import signal
-import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -15,23 +11,14 @@ from typing import Any
 
 import psycopg
 
+from chaos.direct_workload import DirectWorkload
 from flightmode.agent.clock import SystemClock
+from flightmode.demo import failure_scenarios as faults
 from flightmode.demo.cluster.cluster import DemoCluster
-
-IS_OLD = sys.argv[1:] == ["older"]
-if IS_OLD:
-    from flightmode.demo import failures as faults
-    from flightmode.demo.failures import Stage as ScenarioStage
-    from flightmode.demo.failures import rehearse as run_scenario
-    from flightmode.demo.lab.loopback import LoopbackLab
-    from flightmode.demo.load.direct import Workload as DirectWorkload
-else:
-    from chaos.direct_workload import DirectWorkload
-    from flightmode.demo import failure_scenarios as faults
-    from flightmode.demo.failure_scenarios import ScenarioStage, run_scenario
-    from flightmode.demo.lab.loopback_lab import LoopbackLab
-    from flightmode.witness_wal.commands import serve_arguments
-    from flightmode.witness_wal.fetch import find_program
+from flightmode.demo.failure_scenarios import ScenarioStage, run_scenario
+from flightmode.demo.lab.loopback_lab import LoopbackLab
+from flightmode.witness_wal.commands import serve_arguments
+from flightmode.witness_wal.fetch import find_program
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 DATABASES, WITNESS = ("ams", "fra"), "wit"
@@ -112,12 +99,12 @@ async def measure_case(case: str, cluster: DemoCluster) -> None:
     clock = SystemClock()
     workload = DirectWorkload({name: cluster.conninfo(name) for name in DATABASES}, clients=8, clock=clock)
     async with workload:
-        await (workload.prepare() if IS_OLD else workload.create_tables())
+        await workload.create_tables()
         workload.start()
         stage = ScenarioStage(cluster, workload, clock, lambda _: None)
         for name, fault in (("switchover", faults.SWITCHOVER), ("kill", faults.KILL), ("power", faults.POWER)):
             result = await run_scenario(fault, stage)
-            figures[name] = result.gap_s if IS_OLD else result.write_gap_s
+            figures[name] = result.write_gap_s
         await workload.stop()
     async with await psycopg.AsyncConnection.connect(cluster.conninfo(await find_primary(cluster))) as session:
         await session.execute("DROP OWNED BY app")
@@ -129,12 +116,11 @@ async def measure_cluster() -> None:
     async with lab, DemoCluster(lab, BIN, guards={"crashes_max": 100}) as cluster:
         await cluster.start()
         await cluster.make_database()
-        await measure_case("older release" if IS_OLD else "healthy witness", cluster)
-        if not IS_OLD:
-            cluster.find_process(WITNESS, "wal").send_signal(signal.SIGSTOP)
-            await measure_case("hung witness", cluster)
-            async with make_witness_distant(cluster):
-                await measure_case("witness at 100 ms", cluster)
+        await measure_case("healthy witness", cluster)
+        cluster.find_process(WITNESS, "wal").send_signal(signal.SIGSTOP)
+        await measure_case("hung witness", cluster)
+        async with make_witness_distant(cluster):
+            await measure_case("witness at 100 ms", cluster)
 
 
 if __name__ == "__main__":

@@ -175,7 +175,7 @@ def _choose(text: str, known: Sequence[str]) -> list[str]:
 
 
 def main(
-    beside: Annotated[str, typer.Option(help="The commit whose entries are the other side.")] = "29227828",
+    beside: Annotated[str, typer.Option(help="The commit whose entries are the other side.")] = "ce759504",
     servers: Annotated[str, typer.Option(help="How the site runs.")] = ",".join(SERVERS),
     cases: Annotated[str, typer.Option(help="The cases, in their order.")] = ",".join(CASES),
     once: Annotated[str, typer.Option(help="Cases that run only with the last server.")] = "",

@@ -12,15 +12,14 @@ from pathlib import Path
 
 from hosts.commands import HostsFailed
 from hosts.image import CACHE, made_once
+from tests.tiers.release import LAST_RELEASE
 
 ROOT = Path(__file__).parents[2]
-RELEASED = sorted(path.stem for path in (ROOT / "tests" / "house" / "released").glob("*.txt"))
-"""The released commits."""
-SAME_AS = {"bbedf61a": "49d32193"}
-"""The code of these commits differs only in `version.NEXT`, so the upgrade from the second covers the first."""
-UPGRADED_FROM = [commit for commit in RELEASED if commit not in SAME_AS]
-_FOR_DEBIANS_PYTHON = {"soupsieve==4.1.6": "soupsieve==2.10"}
-"""e7cd0cbe has a pin that needs Python 3.11.5, and Debian 12 has 3.11.2."""
+OLDEST = "efdf1e11"
+"""0.3.0, the oldest release that `upgrade` accepts."""
+TOO_OLD = "29227828"
+FAST_BUILD = {"SETUPTOOLS_RUST_CARGO_PROFILE": "dev", "CARGO_TARGET_DIR": str(CACHE / "release-target")}
+"""Cargo's dev profile compiles fastest, and all releases share the objects of their dependencies."""
 
 
 def environment_of(commit: str) -> dict[str, str]:
@@ -35,14 +34,11 @@ def environment_of(commit: str) -> dict[str, str]:
 
 def _install(built: Path, into: Path) -> None:
     (wheel,) = built.glob("flightmode-*.whl")
-    pins = (_FOR_DEBIANS_PYTHON.get(each, each) for each in (built / "constraints.txt").read_text().splitlines())
-    with tempfile.NamedTemporaryFile("w") as file:
-        print(*pins, sep="\n", file=file, flush=True)
-        _pip("install", "--target", str(into), "--constraint", file.name, str(wheel))
+    _pip("install", "--target", str(into), "--constraint", str(built / "constraints.txt"), str(wheel))
 
 
 def _build(commit: str, into: Path) -> None:
-    """Build the commit's wheel with Cargo's dev profile, which compiles fastest."""
+    """Build the commit's wheel."""
     with tempfile.TemporaryDirectory(prefix="flightmode-release-") as directory:
         source = Path(directory)
         archive = source / "source.tar"
@@ -51,8 +47,7 @@ def _build(commit: str, into: Path) -> None:
         _run("tar", "--extract", "--touch", "--file", str(archive), "--directory", directory)
         _pip(
             *("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", str(into), directory),
-            SETUPTOOLS_RUST_CARGO_PROFILE="dev",
-            CARGO_TARGET_DIR=str(CACHE / "release-target"),
+            **FAST_BUILD,
         )
         (into / "constraints.txt").write_text((source / "requirements/constraints.txt").read_text())
 
@@ -69,5 +64,5 @@ def _run(*argv: str, **environment: str) -> None:
 
 
 if __name__ == "__main__":
-    for each in sys.argv[1:] or UPGRADED_FROM:
-        print(each, environment_of(each)["PYTHONPATH"], flush=True)
+    for released in sys.argv[1:] or (TOO_OLD, OLDEST, LAST_RELEASE):
+        print(released, environment_of(released)["PYTHONPATH"], flush=True)

@@ -1,8 +1,8 @@
-"""Each principal reaches what reference/security.md says, in a new cluster and in an upgraded one.
+"""Each principal reaches what reference/security.md says, and a cluster with all parts on is upgraded.
 
-Both have backups, an application with a job and an entry on the database nodes, the cache, and a
+Both clusters have backups, an application with a job and an entry on the database nodes, the cache, and a
 deputy.  Clients write through the proxy of a node.  The new cluster also renews its secrets.
-A third cluster is upgraded with a worker, scheduled drills and a staging site as well.
+The upgraded one has a worker, scheduled drills and a staging site as well.
 """
 
 import asyncio
@@ -35,6 +35,7 @@ from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.upgrade_setup import PAUSE_S, under_load
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, TTL_S, Shop, lab
 from tests.integration.object_storage import ObjectStorage
+from tests.tiers.release import LAST_RELEASE
 from tests.unit.operations.app.projects import commit
 from tests.wait import until_blocking
 
@@ -175,17 +176,6 @@ async def upgrade_under_load(me: Founder) -> None:
             assert client.execute("SELECT count(*) FROM orders").fetchone() == (100,)
 
 
-async def test_after_an_upgrade() -> None:
-    with boot_lab() as (site, storage):
-        then = replace(site.me, environment=environment_of("e7cd0cbe"))
-        password = describe_cluster(site, then, storage)
-        with reuse_old_release(then.hosts, "e7cd0cbe"):
-            open_shop(then)
-        await upgrade_under_load(site.me)
-        check_parts(site)
-        check_principals(site.me, password)
-
-
 def describe_other_parts(me: Founder) -> None:
     """The drills are due only after the story."""
     me.sets("drills", f'schedule = "0 4 * * {datetime.now(UTC) + timedelta(days=3):%w}"\n')
@@ -211,10 +201,10 @@ def check_other_parts(site: Shop) -> None:
 
 async def test_an_upgrade_with_all_parts_on() -> None:
     with boot_lab() as (site, storage):
-        then = replace(site.me, environment=environment_of("49d32193"))
+        then = replace(site.me, environment=environment_of(LAST_RELEASE))
         describe_cluster(site, then, storage)
         describe_other_parts(then)
-        with reuse_old_release(then.hosts, "49d32193"):
+        with reuse_old_release(then.hosts, LAST_RELEASE):
             open_shop(then)
         open_staging_site(then)
         await upgrade_under_load(site.me)

@@ -1,6 +1,6 @@
 """The cluster carries out releases, and takes a bad one back, while customers use the site.
 
-This is one long test.  It begins with the last release that deployed over SSH, and each step starts from the state
+This is one long test.  It begins with the last release, and each step starts from the state
 that the previous step left.  It asserts outcomes, and prints the times.
 """
 
@@ -27,6 +27,7 @@ from tests.hosts.machines import founder, missing
 from tests.hosts.release_lab import APPS, PATIENCE_S, WORKERS, ReleaseLab
 from tests.hosts.released import environment_of
 from tests.integration.object_storage import ObjectStorage
+from tests.tiers.release import LAST_RELEASE
 from tests.wait import until_blocking
 
 pytestmark = [
@@ -37,7 +38,6 @@ pytestmark = [
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
-OVER_SSH = "29227828"
 RESTED_S = IDLE_S + 10
 """By then, the runners of a deploy have exited."""
 FINDING_S = 15.0
@@ -80,9 +80,9 @@ def idle_memory_has_not_grown(before: Mapping[str, Memory], after: Mapping[str, 
 
 
 def open_with_the_older_release(lab: ReleaseLab, storage: ObjectStorage) -> None:
-    then = replace(lab.me, environment=environment_of(OVER_SSH))
+    then = replace(lab.me, environment=environment_of(LAST_RELEASE))
     lab.describe(then, storage)
-    with reuse_old_release(then.hosts, OVER_SSH):
+    with reuse_old_release(then.hosts, LAST_RELEASE):
         then.does("provision", within_s=900.0)
     lab.deploy("first", then)
     lab.deploy("second", then)

@@ -1,39 +1,42 @@
-"""Upgrades from each released commit to this checkout, while clients write through the proxy."""
+"""Upgrades from the released commits to this checkout, while clients write through the proxy."""
 
 import asyncio
 import hashlib
 import http.client
+import os
 import re
+import shlex
 import ssl
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 
 import psycopg
 import pytest
 import tomlkit
-from cryptography import x509
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.errors import ClusterTooOld
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.pki import app_certificates, expiry_wall_s, write_private
+from flightmode.pki import write_private
 from flightmode.pki.passwords import generate_secret
 from flightmode.postgres.proxy_library.cache_dir import ROOTS_CACHE
 from flightmode.postgres.replication_origin_limit import ORIGINS
 from flightmode.provision.packages.proxy_library_steps import BUILD_LIBRARY, BUILDER, pack_builder
 from flightmode.provision.release.install import LOCK
+from hosts.image import SUITE
 from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, knows_storage, stored
 from tests.hosts.machines import APP, MACHINES, Founder, acknowledged, founder, missing, told, writing
-from tests.hosts.released import UPGRADED_FROM, environment_of
+from tests.hosts.released import FAST_BUILD, OLDEST, ROOT, TOO_OLD, environment_of
 from tests.hosts.upgrade_setup import PAUSE_S, under_load
 from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.tiers.release import LAST_RELEASE
 from tests.wait import until_blocking
 
 pytestmark = [
@@ -42,11 +45,7 @@ pytestmark = [
     pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
-FIRST, SECOND = "eba9a44", "67b7881a"
-"""The `upgrade` of SECOND leaves the proxy of FIRST running."""
-WITHOUT_LIBRARY = "49d32193"
-"""The last release whose proxy loads no library into PostgreSQL."""
-WITH_SHORT_CERTIFICATES = (FIRST, SECOND, "e7cd0cbe", WITHOUT_LIBRARY)
+DEBIAN_13 = "trixie"
 WITH_UNSAFE_DEFAULTS = "ce759504"
 """The last release in which a short flightmode.toml means an open API, and commits on one disk."""
 LATE = "web2"
@@ -60,6 +59,12 @@ for pid in $(grep -l ' /opt/flightmode/' /proc/[0-9]*/maps 2>/dev/null | cut -d/
 done
 """
 """Prints the release whose files each process has mapped.  The product uses another method."""
+INSTALLATION = """
+find /etc/flightmode* /etc/systemd/system/flightmode* -type f -exec sha256sum {} + | sort
+ls -A /opt/flightmode
+readlink /opt/flightmode/current
+systemctl show --property=Id,MainPID flightmode-agent flightmode-steward flightmode-proxy flightmode-etcd
+"""
 
 
 def releases_on(me: Founder, name: str) -> set[tuple[str, str]]:
@@ -79,27 +84,13 @@ def not_current(me: Founder) -> set[tuple[str, str, str]]:
     return {(p["machine"], p["name"], p["state"]) for p in processes if p["state"] != "current"}
 
 
-def list_short_certificates(me: Founder) -> set[str]:
-    """The certificates that end before the CA: the operator's, those on the machines, and those that the APIs show."""
-    found = {"operator": (me.home / "operator" / "client.crt").read_text()}
-    for name in MACHINES:
-        for path in me.hosts.ssh(name, "find /etc/flightmode* -name node.crt -o -name client.crt").split():
-            found[f"{name}:{path}"] = me.hosts.ssh(name, f"cat {path}")
-    for name, node in load_cluster_dir(me.toml).contacts.items():
-        found[f"{name}:API"] = ssl.get_server_certificate((node.host, node.port), timeout=30)
-    ends = {where: x509.load_pem_x509_certificate(pem.encode()).not_valid_after_utc for where, pem in found.items()}
-    return {where for where, end in ends.items() if end.timestamp() < expiry_wall_s(me.home / "ca" / "ca.crt")}
-
-
 def everything_runs_the_new_release(me: Founder, old: str) -> None:
     new = installed_on(me, APP)
     assert new != old
     running = {name: releases_on(me, name) for name in MACHINES}
     assert running == {name: {(each, new) for each in PROGRAMS[name]} for name in MACHINES}
     until_blocking(lambda: not_current(me), "every process is current", equals=set())
-    assert not app_certificates.has_etcd_access(me.home, APP)
     assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["heartbeat"]
-    assert list_short_certificates(me) == set()
     for name in MACHINES:
         assert me.hosts.ssh(name, "find /etc/flightmode* -name ca.key").split() == []
 
@@ -125,36 +116,24 @@ def the_origins_are_removed(me: Founder) -> None:
     )
 
 
-def the_older_proxy_keeps_its_origins(me: Founder) -> None:
-    """A database that is created now gets the functions too."""
-    me.hosts.ssh(me.primary, "cd / && runuser -u postgres -- createdb -h /run/flightmode/postgres meanwhile")
-    listing = "cd / && runuser -u postgres -- psql -h /run/flightmode/postgres -XqAtl"
-    until_blocking(
-        lambda: all("meanwhile" in me.hosts.ssh(name, listing) for name in ("ams", "fra")), "both have the database"
-    )
-    until_blocking(
-        lambda: read_origins(me, "late") | read_origins(me, "meanwhile"),
-        "the origins and their functions exist",
-        equals={f"{ORIGINS}|6|{ORIGINS + 10}"},
-    )
-
-
 @contextmanager
-def cluster_of(commit: str, *more_apps: str, edit: Callable[[Founder], None] = lambda _: None) -> Iterator[Founder]:
+def cluster_of(
+    commit: str, *more_apps: str, suite: str = SUITE, edit: Callable[[Founder], None] = lambda _: None
+) -> Iterator[Founder]:
     """Provision a cluster with that release, and yield an operator who uses the checkout."""
     environment = environment_of(commit)
-    with founder(more=more_apps, release=False) as me:
+    with founder(suite, more=more_apps, release=False) as me:
         then = replace(me, environment=environment)
         then.begins()
         for name in more_apps:
             table = f'[provision.apps.{name}]\nhost = "{me.hosts.machines[name].address}"'
             me.toml.write_text(f"{me.toml.read_text()}\n{table}\n")
+        if suite == DEBIAN_13:
+            me.edits("postgres_major = 15", "postgres_major = 17")
         edit(me)
-        with reuse_old_release(me.hosts, commit):
+        with reuse_old_release(me.hosts, commit) if suite == SUITE else nullcontext():
             then.does("provision")
         me.make_database()
-        secrets = me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
-        assert ("replication" in secrets) == (commit in (FIRST, SECOND))
         yield me
 
 
@@ -198,7 +177,7 @@ def has_current_builder(me: Founder, name: str) -> bool:
     return checksum.startswith(hashlib.sha256(pack_builder()).hexdigest())
 
 
-def upgrades(me: Founder, commit: str) -> None:
+def upgrades(me: Founder) -> None:
     """Check the plan, upgrade, and check that every process runs the new release."""
     old, primary = installed_on(me, APP), me.primary
     standby = "fra" if primary == "ams" else "ams"
@@ -208,9 +187,6 @@ def upgrades(me: Founder, commit: str) -> None:
     del plan[: len(builds)]
     assert list(dict.fromkeys(name for name, _ in plan)) == ["wit", standby, primary, APP]
     assert next(step for name, step in plan if name == primary) == "switch over to a standby"
-    short = {"operator", *MACHINES} if commit in WITH_SHORT_CERTIFICATES else set()
-    assert {each.partition(":")[0] for each in list_short_certificates(me)} == short
-    assert {name for name, step in plan if step.startswith("get certificates")} == short - {"operator"}
     assert "all machines have" in me.does("upgrade", within_s=900.0).out
     assert me.primary == standby
     everything_runs_the_new_release(me, old)
@@ -225,7 +201,6 @@ def a_plan_for_the_application_has_no_switchover(me: Founder) -> None:
 
 
 def begins_backups(me: Founder, storage: ObjectStorage) -> None:
-    """Configure backups and make one.  The first release's proxy can't start with `[backup]`."""
     knows_storage(me, storage)
     for name, words in SECRETS.items():
         write_private(me.home / "secrets" / name, words)
@@ -246,31 +221,30 @@ def restores_a_table(me: Founder, conninfo: str) -> None:
         assert client.execute("SELECT count(*) FROM orders").fetchone() == (100,)
 
 
-@pytest.mark.parametrize("commit", UPGRADED_FROM)
-async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
+@pytest.mark.parametrize(("commit", "suite"), [(LAST_RELEASE, SUITE), (LAST_RELEASE, DEBIAN_13), (OLDEST, SUITE)])
+async def test_an_upgrade_disconnects_nobody(commit: str, suite: str) -> None:
     """Afterwards the cluster has the new features."""
     with (
-        cluster_of(commit) as me,
+        cluster_of(commit, suite=suite) as me,
         me.tunnel() as conninfo,
         ObjectStorage(me.hosts.entrance, STORAGE) as storage,
     ):
-        # pip does the same beside every old release, so only one case lets it work under load.
-        if commit != WITHOUT_LIBRARY:
+        # The copy is made for Debian 12.  On Debian 13, the whole installation happens under load.
+        if suite == SUITE:
             copy_new_release(me.hosts)
 
         def change() -> None:
-            upgrades(me, commit)
+            upgrades(me)
             a_plan_for_the_application_has_no_switchover(me)
             begins_backups(me, storage)
 
-        found = await under_load(conninfo, f"from {commit}", change)
+        found = await under_load(conninfo, f"from {commit} on {suite}", change)
         restores_a_table(me, conninfo)
         me.does("passwords", "renew")
         print(me.hosts.ssh("wit", "flightmode check"))
         assert "rewind" not in me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
         a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
         found.undisturbed(PAUSE_S)
-        the_origins_are_removed(me)
         assert me.session_has_library(conninfo)
 
 
@@ -327,7 +301,7 @@ async def test_an_upgrade_gives_a_short_file_the_safe_behaviour() -> None:
         me.until(lambda status: status["witness_wal"], "the witness has WAL", 120.0)
         assert not (me.status() or {})["witness_wal"]["wait_in_solo"]
 
-        found = await under_load(conninfo, "with a short file", lambda: upgrades(me, WITH_UNSAFE_DEFAULTS))
+        found = await under_load(conninfo, "with a short file", lambda: upgrades(me))
         found.undisturbed(PAUSE_S)
         assert me.toml.read_text() == short
         the_api_is_closed(me)
@@ -366,7 +340,7 @@ def apt_and_provision_repair_the_library(me: Founder) -> None:
 
 @pytest.mark.timeout(3600)
 async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -> None:
-    with cluster_of(WITHOUT_LIBRARY, LATE) as me, me.tunnel() as early, me.tunnel(LATE, "late") as late:
+    with cluster_of(LAST_RELEASE, LATE) as me, me.tunnel() as early, me.tunnel(LATE, "late") as late:
         me.make_database("late")
         copy_new_release(me.hosts)
         old = installed_on(me, APP)
@@ -374,7 +348,7 @@ async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -
         def upgrade_with_a_failover(*loads: ProxiedWorkload) -> None:
             with upgrade_waiting_at(me, LATE):
                 assert releases_on(me, LATE) == {("proxy", old)}
-                assert [me.session_has_library(each) for each in (early, late)] == [True, False]
+                assert [me.session_has_library(each) for each in (early, late)] == [True, True]
                 assert [fault for each in loads for fault in each.faults] == []
                 lost = me.primary
                 me.hosts.machines[lost].kill()
@@ -384,7 +358,6 @@ async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -
                 me.hosts.boot(lost)
                 me.until_whole(300.0)
                 assert releases_on(me, LATE) == {("proxy", old)}
-                the_older_proxy_keeps_its_origins(me)
 
         async with writing(early, 4) as of_new, writing(late, 4) as of_old:
             await asyncio.gather(acknowledged(of_new, 50), acknowledged(of_old, 50))
@@ -395,45 +368,57 @@ async def test_a_failover_in_an_upgrade_loses_nothing_of_old_and_new_proxies() -
         everything_runs_the_new_release(me, old)
         assert [me.session_has_library(each) for each in (early, late)] == [True, True]
         apt_and_provision_repair_the_library(me)
-        the_origins_are_removed(me)
         for each in found.values():
             each.has_only_allowed_errors()
             assert each.errors.is_every_outcome_known, str(each)
 
 
-def strands_the_proxy(me: Founder) -> None:
-    """Upgrade with SECOND, which leaves the old proxy running and revokes its access to etcd."""
-    then = replace(me, environment=environment_of(SECOND))
-    ran = then.types("upgrade", "--config", str(me.toml), within_s=900.0)
-    if "can still write to etcd" in ran.out:
-        # With hybrid cgroups its last step gives up early.  Do what it does on other hosts.
-        admit = "import sys, pathlib, flightmode.pki.applications as a; "
-        admit += "a.admit_less(pathlib.Path(sys.argv[1]), sys.argv[2])"
-        argv = [sys.executable, "-P", "-c", admit, str(me.home), APP]
-        subprocess.run(argv, env=then.environment, check=True)
-        ran = then.types("config", "apply", "--config", str(me.toml))
-    assert "FM805" in ran.out
+def describe_installation(me: Founder) -> dict[str, str]:
+    """Return the checksums of the operator's and the hosts' settings, and the hosts' releases and processes."""
+    checksums = {
+        str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in me.home.rglob("*") if path.is_file()
+    }
+    return checksums | {name: me.hosts.ssh(name, INSTALLATION) for name in MACHINES}
 
 
-async def test_an_upgrade_replaces_a_stranded_proxy() -> None:
-    with cluster_of(FIRST) as me, me.tunnel() as conninfo:
-        old = installed_on(me, APP)
-        strands_the_proxy(me)
-        copy_new_release(me.hosts)
-        assert releases_on(me, APP) == {("proxy", old)}
-        assert installed_on(me, APP) != old
+def take_printed_step(me: Founder, step: str) -> None:
+    """Type the step as it is printed.  `flightmode` is the checkout's, and the shell runs in its repository."""
+    if step.startswith("flightmode "):
+        ran = me.types(*shlex.split(step)[1:], within_s=900.0)
+        assert ran.status == 0, ran.out
+        return
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | FAST_BUILD
+    print(f"$ {step}", flush=True)
+    subprocess.run(
+        step,
+        shell=True,
+        cwd=ROOT,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        timeout=1800,
+        check=True,
+        start_new_session=True,
+    )
 
-        def change() -> None:
-            # Only new nodes can report their processes.
-            nodes = me.does("provision", "--only", "ams", "--only", "fra", "--only", "wit")
-            assert "ams: its fence still runs" in nodes.out
-            fences = {(name, "fence", "behind") for name in ("ams", "fra")}
-            assert not_current(me) == {*fences, (APP, "proxy", "unknown")}
-            assert "the proxy of web is unknown" in me.does("status").out
-            assert "1. web: flightmode-proxy.service: hand" in me.does("upgrade", "--plan").out
-            me.does("upgrade", within_s=900.0)
-            everything_runs_the_new_release(me, old)
 
-        found = await under_load(conninfo, "with a stranded proxy", change)
-        found.undisturbed(PAUSE_S)
+@pytest.mark.timeout(3600)
+async def test_an_older_cluster_is_refused_and_follows_the_printed_steps() -> None:
+    with cluster_of(TOO_OLD) as me, me.tunnel() as conninfo:
+        before = describe_installation(me)
+        for verb in ("provision", "upgrade"):
+            refusal = me.types(verb, "--config", str(me.toml))
+            assert (refusal.status, "FM808" in refusal.out) == (ClusterTooOld.exit_status, True)
+            assert describe_installation(me) == before
+        to_oldest, to_checkout = re.findall(r"^ +\d+\. (.*)", refusal.out, re.MULTILINE)
+
+        def follow_steps() -> None:
+            take_printed_step(me, to_oldest)
+            (oldest,) = {installed_on(me, name) for name in MACHINES}
+            assert f"+g{OLDEST}" in oldest
+            copy_new_release(me.hosts)
+            take_printed_step(me, to_checkout)
+            everything_runs_the_new_release(me, oldest)
+
+        clients = await under_load(conninfo, f"from {TOO_OLD} in two steps", follow_steps)
+        clients.undisturbed(PAUSE_S)
         the_origins_are_removed(me)

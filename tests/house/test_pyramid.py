@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts.released import RELEASED, SAME_AS
+from tests.hosts.released import OLDEST
 from tests.tiers import __main__ as runner
 from tests.tiers import durations, release, subjects
 from tests.tiers.marks import CORE, STORY, may_have_core_tests, tier_of
@@ -57,14 +57,7 @@ def test_the_tests_of_a_release_exist_and_fit_into_its_time() -> None:
 def test_a_release_upgrades_from_the_last_released_commit() -> None:
     commits = re.findall(r"(?m)^\| ([0-9a-f]{7,}) \|", (ROOT / "docs/development/releasing.md").read_text())
     assert commits[-1] == release.LAST_RELEASE
-    assert release.LAST_RELEASE in RELEASED
-
-
-def test_a_release_without_its_own_upgrade_test_offers_the_same_as_a_tested_one() -> None:
-    offered = ROOT / "tests/house/released"
-    for commit, twin in SAME_AS.items():
-        assert twin not in SAME_AS
-        assert (offered / f"{commit}.txt").read_text() == (offered / f"{twin}.txt").read_text()
+    assert (ROOT / f"tests/house/released/{release.LAST_RELEASE}.txt").exists()
 
 
 def test_each_pattern_of_a_subject_names_a_file() -> None:
@@ -93,7 +86,7 @@ def test_the_end_to_end_tests_of_each_subject_fit_into_its_time() -> None:
 
 def test_a_subject_upgrades_only_from_the_last_release() -> None:
     (part,) = runner.parts_of(["tests/hosts/test_upgrade.py"])
-    assert f"--deselect={release.UPGRADE.replace(release.LAST_RELEASE, 'eba9a44')}" in part.arguments
+    assert f"--deselect={release.UPGRADE.replace(release.LAST_RELEASE, OLDEST)}" in part.arguments
     assert f"--deselect={release.UPGRADE}" not in part.arguments
 
 

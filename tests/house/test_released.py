@@ -26,6 +26,10 @@ def test_nothing_that_was_offered_is_gone(version: Path, today: set[str]) -> Non
     assert [line for line in then if line not in today and not line.startswith(RETIRED)] == []
 
 
+def test_nothing_that_was_retired_is_reused(today: set[str]) -> None:
+    assert [line for line in today if line.startswith(RETIRED)] == []
+
+
 def test_the_manual_names_each_released_commit() -> None:
     page = (Path(__file__).parents[2] / "docs/development/releasing.md").read_text()
     table = page.partition("## The released commits")[2].partition("\n## ")[0]

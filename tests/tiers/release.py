@@ -12,7 +12,7 @@ LAST_RELEASE = "ce759504"
 
 _HOSTS = "tests/hosts/"
 _THREE_SERVERS = f"{_HOSTS}test_three_servers.py::test_the_life_of_a_cluster_of_three_servers"
-UPGRADE = f"{_HOSTS}test_upgrade.py::test_an_upgrade_disconnects_nobody[{LAST_RELEASE}]"
+UPGRADE = f"{_HOSTS}test_upgrade.py::test_an_upgrade_disconnects_nobody[{LAST_RELEASE}-bookworm]"
 _TWO_FAILURES = f"{_HOSTS}test_witness_has_the_wal.py::test_two_failures_lose_nothing_or_a_moment"
 _REBOOTS = f"{_HOSTS}test_reboots.py::test_any_two_nodes_and_the_applications_machine_reboot_and_nothing_is_lost"
 _POWER_CUTS = f"{_HOSTS}test_power_cuts.py::test_a_new_cluster_survives_cuts_in_its_first_provision_and_deploy"

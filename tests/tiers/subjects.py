@@ -73,13 +73,13 @@ A pattern with a slash matches from any folder's name on. One without is the NAM
 
 _ONLY_WEEKLY = (
     "tests/hosts/test_upgrade.py::test_an_upgrade_disconnects_nobody[",
-    "tests/hosts/test_upgrade.py::test_an_upgrade_replaces_a_stranded_proxy",
+    "tests/hosts/test_upgrade.py::test_an_older_cluster_is_refused_and_follows_the_printed_steps",
     "tests/hosts/test_power_cuts.py::TestOpenShop::test_the_shop_returns_by_itself",
 )
 
 
 def is_only_weekly(test_id: str) -> bool:
-    """Return whether a subject leaves this test to `--all`: an upgrade from an older release, or 30 power cuts."""
+    """Return whether a subject leaves this test to `--all`: a further upgrade, or 30 power cuts."""
     return test_id.startswith(_ONLY_WEEKLY) and test_id != UPGRADE
 
 
