@@ -35,7 +35,7 @@ def run_round() -> list[dict]:
             # Unlike the kill of `subprocess.run`, this lets it take its cluster down.
             process.terminate()
     if process.returncode:
-        sys.exit(f"the round in {tree} has failed")
+        sys.exit(f"the round in {ROOT} has failed")
     print(output, end="", file=sys.stderr)
     return [json.loads(line) for line in output.splitlines()]
 
