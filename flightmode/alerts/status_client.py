@@ -69,7 +69,7 @@ class ApiStatusClient:
         return any(health.get("speaks") is not False for health in answers)
 
     async def fetch_alert_books(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
-        """Fetch the alert books of these nodes in parallel.  A node of an older version has none to give."""
+        """Fetch the alert books of these nodes in parallel."""
         books = []
         for answer in await self._get_objects(nodes, "/alerts/copy"):
             try:

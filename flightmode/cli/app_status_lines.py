@@ -11,7 +11,7 @@ _STYLES: Final = {"running": "green", "waiting": "dim", "paused": "dim", "crashi
 
 
 def render_app_lines(status: Status) -> Iterator[Text]:
-    """Yield a line for each machine.  A node of an older release reports none."""
+    """Yield a line for each machine."""
     for machine in status.app or ():
         line = Text(f"app on {machine.name}: ")
         if machine.release:

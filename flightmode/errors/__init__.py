@@ -82,7 +82,7 @@ from flightmode.errors.config import (
     FilesAlreadyExist,
     FileUnsafe,
 )
-from flightmode.errors.dashboard_and_bundle import BundleUnsafe, NodeTooOld, StatusPageNotPushed
+from flightmode.errors.dashboard_and_bundle import BundleUnsafe, StatusPageNotPushed
 from flightmode.errors.databases import (
     DatabaseNotMade,
     DirectoryOutdated,
@@ -154,7 +154,7 @@ from flightmode.errors.imports import (
     SourceNotCleaned,
     SourceUnreachable,
 )
-from flightmode.errors.incident import NoIncident, NoRecord, ReportUnwritable
+from flightmode.errors.incident import NoIncident, ReportUnwritable
 from flightmode.errors.jobs import JobCutOff, JobFailed, JobMissed, JobsUnknown
 from flightmode.errors.limits import (
     ExpiresSoon,
@@ -358,11 +358,9 @@ __all__ = [
     "NoEntry",
     "NoIncident",
     "NoMachineToRunOn",
-    "NoRecord",
     "NoRoomForCopy",
     "NoSuchTransaction",
     "NodeProblem",
-    "NodeTooOld",
     "NodeUnnamed",
     "NodeUnreachable",
     "NodeWarning",

@@ -3,14 +3,6 @@
 from flightmode.errors.cli_and_api import InterfaceError
 
 
-class NodeTooOld(InterfaceError):
-    """The nodes run an older release, which lacks what this command needs."""
-
-    code = "FM560"
-    exit_status = 69
-    hint = "flightmode upgrade"
-
-
 class BundleUnsafe(InterfaceError):
     """A secret was still in the finished bundle, or the secrets can't be read. Nothing was kept."""
 

@@ -17,11 +17,3 @@ class ReportUnwritable(InterfaceError):
     code = "FM551"
     exit_status = 73
     hint = "flightmode incident --report"
-
-
-class NoRecord(InterfaceError):
-    """No node keeps a record of what happened: they run an older release."""
-
-    code = "FM552"
-    exit_status = 69
-    hint = "flightmode upgrade"

@@ -57,7 +57,7 @@ def check_dates_age(facts: ReportedFacts) -> Iterator[Finding]:
         text = f"no steward has looked up the dates of your domains and tokens for {humanize_duration(age_s)}"
         yield warn(StewardSilent, text, subject="dates", since_wall_s=facts.dates_wall_s + DAY_S, after_s=HOUR_S)
     elif facts.has_entry and not facts.dates_wall_s:
-        text = "no report says yet when your site's domain expires. An older release makes none"
+        text = "no report says yet when your site's domain expires"
         yield wait_for(text, None, f"flightmode explain {SiteExpires.code}")
 
 

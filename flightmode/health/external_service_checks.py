@@ -38,7 +38,7 @@ def check_services_reachable(facts: HealthFacts) -> Iterator[Finding]:
         if name not in records and name in evidence.expected.provers:
             text = (
                 f"it is unknown whether {name} reaches the services that it needs to take over: "
-                "its steward has just started, does not run, or has an older release"
+                "its steward has just started, or does not run"
             )
             yield ServiceUnproved.build_finding(text, name)
         proofs = records.get(name, ())

@@ -56,7 +56,7 @@ def _judge_wait(machine: str, due: str, unseen: str, since_s: float | None, wall
 
 
 def check_end_of_life(facts: ReportedFacts) -> Iterator[Finding]:
-    """Judge each operating system of the machines, and PostgreSQL.  A steward of an older release names neither."""
+    """Judge each operating system of the machines, and PostgreSQL."""
     readings = _list_readings(facts)
     system_by_machine = {node.node: node.system for node in readings}
     system_by_machine |= {app.name: app.found.system for app in facts.app_updates}

@@ -362,7 +362,7 @@ def _check_app_updates(facts: FlightFacts, overdue: Collection[str | None]) -> I
         if name not in reported_names:
             finding = facts.judge_unmeasured(
                 f"{name} has not reported whether it needs updates. "
-                "The first report comes a few minutes after provisioning, but releases before 0.3.0 send none"
+                "The first report comes a few minutes after provisioning"
             )
             yield finding if finding.pending else replace(finding, remedy=f"flightmode explain {UpdatesOverdue.code}")
 

@@ -204,7 +204,7 @@ def _last_test_by_person(people: Mapping[str, str], alerts: Body) -> dict[str, f
 
 
 def _unreached_people(people: Mapping[str, str], alerts: Body) -> dict[str, str]:
-    """Return why each unreached person was not reached.  An older node doesn't report this."""
+    """Return why each unreached person was not reached."""
     return {
         people.get(each["who"], each["who"]): each["unreached"] for each in alerts["people"] if each.get("unreached")
     }

@@ -40,7 +40,7 @@ def check_server_library(facts: HealthFacts) -> Iterator[Finding]:
 def explain_switchover_refusal(facts: HealthFacts, target: str | None) -> str | None:
     """Return why a planned switchover would cost clients the library.  The default target is the standby in sync.
 
-    If the primary has none, or runs an older release, clients lose nothing.  So an upgrade or a repair can go on.
+    If the primary has none, clients lose nothing.  So an upgrade or a repair can go on.
     """
     target = target or next(iter(facts.failover_candidates), None)
     if facts.state is None or target is None or not facts.evidence.expected.uses_server_library:
@@ -65,7 +65,7 @@ def _describe_node_fault(facts: HealthFacts, node: str) -> str | None:
 
 
 def _has_file(facts: HealthFacts, node: str) -> bool | None:
-    """Whether the node has the file.  None: it is silent, has not checked, or runs an older release."""
+    """Whether the node has the file.  None: it is silent, or has not checked."""
     readiness = next((each.readiness for each in facts.reporting_databases() if each.name == node), None)
     return None if readiness is None else readiness.has_server_library
 

@@ -240,7 +240,7 @@ async def send_test_alert(
 
 
 def _warn_of_failed_probes(people: Iterable[dict[str, Any]], warned: set[str], warn: Callable[[str], None]) -> None:
-    """Say what the nodes have found out about the addresses, unless it is in `warned`.  An older node doesn't tell."""
+    """Say what the nodes have found out about the addresses, unless it is in `warned`."""
     for person in people:
         nodes_by_problem: dict[str, list[str]] = {}
         for probe in person.get("probe_problems", ()):

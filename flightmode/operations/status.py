@@ -21,7 +21,7 @@ from flightmode.operations.checks.outdated_processes import fetch_process_releas
 from flightmode.operations.checks.shortage_findings import fetch_limit_findings
 from flightmode.operations.checks.unfinished_password_changes import fetch_password_findings
 from flightmode.operations.clients.api import ClusterClient, StatusAnswer, decode_status, fetch_statuses
-from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_unless_older
+from flightmode.operations.clients.choose_best_status import choose_best_status, fetch_from_node
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.store import codec
 
@@ -120,7 +120,7 @@ def _dump_concerns(found: Sequence[Finding]) -> list[dict[str, Any]]:
 async def _fetch_readings(cluster: ClusterClient, status: Status) -> tuple[ReportedReadings | None, list[Finding]]:
     """Return the answer, or else the finding of a failed look.  A silent etcd has its own."""
     try:
-        told = await fetch_unless_older(cluster, status.node, "/readings") if status.store_reachable else None
+        told = await fetch_from_node(cluster, status.node, "/readings") if status.store_reachable else None
         return None if told is None else codec.from_data(ReportedReadings, told), []
     except FlightmodeError as failure:
         text = f"the disks' trends and the expiry dates are unknown: {failure.message}"
@@ -130,7 +130,7 @@ async def _fetch_readings(cluster: ClusterClient, status: Status) -> tuple[Repor
 async def _cannot_send_alerts(cluster: ClusterClient, node: str) -> bool:
     """Whether the node reports that it can't send alerts.
 
-    False for an older version, and for a node that doesn't answer, which the findings report.
+    False for a node that doesn't answer, which the findings report.
     """
     try:
         return (await cluster.get(node, "/health")).body.get("speaks") is False

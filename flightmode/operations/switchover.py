@@ -36,7 +36,6 @@ async def build_switchover_request(
 
     body: dict[str, object] = {} if target is None else {"to": target}
     if wait_s > USUAL_S:
-        # Send it only if needed, because an older node doesn't know this field.
         body["within_s"] = wait_s
     return OperatorRequest("/switchover", body, wait_s, done), target or in_sync
 

@@ -219,8 +219,6 @@ async def test_the_page_asks_the_node_that_it_names(tmp_path: Path, monkeypatch:
             assert (await sources.get_from_node(name, "/record/latest"))["node"] == name
         with pytest.raises(NodeUnreachable, match="wit does not answer"):
             await sources.get_from_node("wit", "/record/latest")
-        with pytest.raises(NodeUnreachable, match="fra runs an older release"):
-            await sources.get_from_node("fra", "/newer")
         assert (await sources.preflight_expectations()).websites == ("shop",)
 
 

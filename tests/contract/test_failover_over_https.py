@@ -87,7 +87,6 @@ def test_a_failover_passes_on_that_it_must_not_ask_the_witness(shell: Shell, nod
     nodes.answers[RequestKind.FAILOVER] = (True, "fra leads now")
     ran = shell("failover", "--accept-data-loss", "--yes", "--without-witness")
     assert (ran.status, nodes.asked[0].without_witness) == (0, True)
-    assert "fra did not say whether it used the witness's WAL" in " ".join(ran.err.split())
 
 
 def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:

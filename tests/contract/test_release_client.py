@@ -38,7 +38,6 @@ from flightmode.model.app.releases import (
     CHUNK_BYTES,
     ORDERS_PATH,
     RELEASE_SETTINGS,
-    SETTINGS_PATH,
     DeployResult,
     OrderError,
     OrderKind,
@@ -357,7 +356,7 @@ async def test_ssh_replaces_a_silent_runner_but_hides_no_machine_that_was_left_o
     assert bed.by_ssh == ["b"]
 
 
-async def test_one_older_node_means_ssh_for_the_owner_and_a_refusal_for_ci(bed: Bed) -> None:
+async def test_one_node_without_the_app_means_ssh_for_the_owner_and_a_refusal_for_ci(bed: Bed) -> None:
     bed.faults["fra"] = lambda _, *request: JSONResponse({}, 404)(*request)
     assert (await bed.owner.rollback()).release == "by-ssh"
     with pytest.raises(RequestRefused, match="not yet on fra"):
@@ -448,14 +447,3 @@ async def test_a_slow_upload_renews_its_earlier_chunks(bed: Bed, monkeypatch: py
         assert {path.name for path in (bed.home / node).iterdir()} >= CHUNKS.keys()
     await bed.end("d")
     await deploying
-
-
-async def test_no_image_is_ordered_while_an_older_node_may_conduct(bed: Bed) -> None:
-    async def answer_as_before_images(api: ASGIApp, scope: Scope, receive: Receive, send: Send) -> None:
-        answer = JSONResponse({"app": {}}) if scope["path"] == SETTINGS_PATH else api
-        await answer(scope, receive, send)
-
-    bed.faults["fra"] = answer_as_before_images
-    with pytest.raises(RequestRefused, match="on fra can't deploy an image"):
-        await bed.begin(bed.owner.deploy_commit(IMAGE))
-    assert await bed.read_order() is None

@@ -8,6 +8,8 @@ from tests.house.offered import offered
 
 RELEASED = sorted((Path(__file__).parent / "released").glob("*.txt"))
 RETIRED = (
+    "error FM552 ",
+    "error FM560 ",
     "error FM674 ",
     "route POST /clients",
 )

@@ -14,11 +14,10 @@ import psycopg
 import pytest
 from starlette.applications import Starlette
 
-from flightmode.api.app import make_app as make_bare_app
 from flightmode.api.routes.audit_log import read_audit_entries
 from flightmode.api.server.auth import AccessControl
 from flightmode.cli.commands import queries as command
-from flightmode.errors import NodeTooOld, NodeUnreachable, NotConfirmed, RequestRefused, RequestUnfinished, RequestWrong
+from flightmode.errors import NodeUnreachable, NotConfirmed, RequestRefused, RequestUnfinished, RequestWrong
 from flightmode.first_aid.choose_remedies import choose_remedies
 from flightmode.model.postgres.statement_costs import CostPeriod, CostPeriods
 from flightmode.model.postgres_tuning import add_tuned_settings
@@ -322,10 +321,3 @@ async def test_a_minute_without_statements_writes_nothing_and_costs_nothing(mach
         assert await demote_objects(ams.config, "postgres") == set(), "a staging copy does not warn of its function"
     finally:
         await recorder.close()
-
-
-@pytest.mark.parametrize("options", [{}, {"since": "1h"}, {"cancel": 1}])
-async def test_a_node_of_an_older_release_is_named(options: dict[str, Any], operator: Operator) -> None:
-    operator.apps["ams"] = make_bare_app([], Face(), ACCESS)
-    with pytest.raises(NodeTooOld, match="ams runs an older release"):
-        await operator.types(**options)

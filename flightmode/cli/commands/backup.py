@@ -128,7 +128,6 @@ def _print_backups(found: dict[str, Any], price: float) -> None:
         out.print(line)
     if (second := found.get("second")) is not None and second["newest_backup"] is not None:
         out.print(f"second storage: its newest backup is {second['newest_backup']}")
-    # An older node doesn't report this.
     stored = found.get("stored_bytes")
     if stored:
         out.print(describe_backup_cost(stored, price))

@@ -195,7 +195,7 @@ def _pack(
     image: ImageReference | None,
     report: Report,
     app: Application,
-    fetch_architecture: Callable[[], str | None],
+    fetch_architecture: Callable[[], str],
 ) -> Iterator[PackedRelease]:
     """Yield the release.  An image's layers can be read until the block ends."""
     project = Path(*words) if words else app.project or Path()

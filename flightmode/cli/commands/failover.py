@@ -28,8 +28,6 @@ from flightmode.operations.failover import (
 )
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
-_CAREFUL, _NAMED, _PREVIEW = "stop_at_any_loss", "named_loss", "preview"
-"""An older release refuses such a key by name, and is then asked without it."""
 _WAIT_S = 120.0
 _WAIT_HELP = "Seconds to wait for the result; 0: don't wait. Default: 120, and longer while the node recovers WAL."
 _DROP_HELP = "Proceed even if a reachable copy has commits that the node can't recover. They are lost."
@@ -78,7 +76,7 @@ def failover(
             status = (await fetch_freshest_status(cluster)).status
             refuse_if_leader_alive(status)
             target = wished or choose_best_candidate(status)
-            policy, is_leader = policy_of(cluster_dir.config), target == require_term(status).leader
+            policy = policy_of(cluster_dir.config)
             options = {"without_witness": without_witness, "drop_commits": drop_commits, "trust_backups": trust_backups}
             _print_loss(status, target, policy, **options)
             if not yes:
@@ -86,14 +84,11 @@ def failover(
             # The target then signs the order itself, so no difference of keys can stop it.
             cluster.prefer_node(target)
             options["accept_data_loss"] = True
-            # An older release refuses a key that it does not know.
             body: dict[str, object] = {"to": target, **{key: True for key, is_set in options.items() if is_set}}
             wait_s = _WAIT_S if wait is None else wait
             request = OperatorRequest("/failover", body, wait_s, lambda s: s.writes == target, wait is None)
             name = None if yes else cluster_dir.config.cluster.name
-            outcome = await _submit_failover(cluster, request, name, json=json)
-            if not (is_leader or outcome["open"]) and outcome.get("completion") is None:
-                err.print(f"{target} did not say whether it used the witness's WAL. An older release does not use it.")
+            await _submit_failover(cluster, request, name, json=json)
 
     asyncio.run(go())
 
@@ -121,16 +116,15 @@ async def _submit_failover(
             "With --wait 0, this command does not learn which copies answer. The node goes on without the others."
         )
         return await submit_and_print(cluster, request, json=json)
+    careful_request = replace(request, body={**request.body, "stop_at_any_loss": True})
     try:
-        return await submit_and_print(cluster, replace(request, body={**request.body, _CAREFUL: True}), json=json)
+        return await submit_and_print(cluster, careful_request, json=json)
     except FlightmodeError as refusal:
         if "trust_backups" in request.body:
             raise  # It gives nothing up, so there is no loss to confirm.
         if StandbyIncomplete.code in refusal.message or LeaderLacksWal.code in refusal.message:
             return await _confirm_and_submit(cluster, request, refusal, name, json=json)
-        if _CAREFUL not in refusal.message:
-            raise
-    return await submit_and_print(cluster, request, json=json)
+        raise
 
 
 async def _confirm_and_submit(
@@ -145,11 +139,11 @@ async def _confirm_and_submit(
     while True:
         _confirm_loss(refusal, name, may_drop="drop_commits" in request.body)
         shown.append(refusal.preview)
-        named: dict[str, object] = {_NAMED: refusal.message}
+        named: dict[str, object] = {"named_loss": refusal.message}
         if refusal.preview is not None:
-            named[_PREVIEW] = asdict(refusal.preview)
+            named["preview"] = asdict(refusal.preview)
         try:
-            return await _submit_named_loss(cluster, request, named, json=json)
+            return await submit_and_print(cluster, replace(request, body={**request.body, **named}), json=json)
         except FlightmodeError as later:
             if later.preview is None or later.preview in shown or not _is_found_late(later, refusal):
                 raise
@@ -163,18 +157,6 @@ def _is_found_late(later: FlightmodeError, confirmed: FlightmodeError) -> bool:
         return False
     # A shorter plan means that a copy with more WAL has just fallen silent.  It may be back in a moment.
     return confirmed.preview.covers_end(later.preview.end)
-
-
-async def _submit_named_loss(
-    cluster: ClusterClient, request: OperatorRequest, named: dict[str, object], *, json: bool
-) -> dict[str, object]:
-    try:
-        return await submit_and_print(cluster, replace(request, body={**request.body, **named}), json=json)
-    except FlightmodeError as refusal:
-        known = {key: value for key, value in named.items() if key not in refusal.message}
-        if known == named or StandbyIncomplete.code in refusal.message:
-            raise
-    return await _submit_named_loss(cluster, request, known, json=json)
 
 
 def _confirm_loss(refusal: FlightmodeError, name: str | None, *, may_drop: bool) -> None:

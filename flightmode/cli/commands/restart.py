@@ -73,7 +73,6 @@ def reinit(
     err.print(loss, markup=False)
     if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
         raise NotConfirmed("nothing was done")
-    # An older release refuses a key that it does not know.
     more = {"drop_commits": True} if drop_commits else {}
     _request_for_each_node(cluster_dir, tls, "/reinit", (name,), wait, json=json, **more)
 

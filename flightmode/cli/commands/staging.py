@@ -22,7 +22,6 @@ from flightmode.parts.staging.postgres.build_copy import StagingContentOptions
 
 staging = typer.Typer(name="staging", help="Manage staging copies of the production database.", no_args_is_help=True)
 
-_UNSAFE = "its copy has production's system user, and its scrub was not checked"
 
 On = Annotated[str, typer.Option("--on", metavar="NODE", help="The database node that holds the copy.")]
 Scrub = Annotated[
@@ -120,13 +119,12 @@ def _print_database_urls(found: dict[str, Any], on: str) -> None:
     """Print each database's URL on standard output, where existing scripts read it."""
     for url in found["urls"]:
         out.print(url)
-    # An older node makes copies without a proxy.
-    pooled = found.get("pooled_urls", [])
+    pooled = found["pooled_urls"]
     if pooled:
         err.print("through its own proxy, which pools connections as in production:")
     for url in pooled:
         err.print(url)
-    for note in found.get("notes", [f"{on} has an older version: {_UNSAFE}"]):
+    for note in found["notes"]:
         err.print(f"note: {note}")
     err.print(f"it will be deleted on {format_time(found['until_wall_s'])}: flightmode staging down --on {on}")
 
@@ -157,14 +155,13 @@ def listed(
 def _describe_copy(copy: dict[str, Any], user: str) -> str:
     if not copy["open"]:
         return "a copy is being made"
-    # An older node reports no user, and still runs its copy.
-    if copy.get("user", user) != user:
+    if copy["user"] != user:
         why = "an older version made it" if not copy["user"] else f"it is not {user}'s"
         until = format_time(copy["until_wall_s"])
         return f"stopped, because {why}: delete it and make a new one; deleted on {until}"
     moment_s = copy["moment_wall_s"] or copy["made_wall_s"]
     about = f"{format_size(copy['database_bytes'])} of {format_time(moment_s)}, at port {copy['port']}"
-    if copy.get("proxy_port"):
+    if copy["proxy_port"]:
         about += f", with its proxy at {copy['proxy_port']}"
     return f"{about}; deleted on {format_time(copy['until_wall_s'])}"
 

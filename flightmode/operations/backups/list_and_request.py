@@ -21,10 +21,7 @@ if TYPE_CHECKING:
     from flightmode.operations.local.cluster_dir import ClusterDir
 
 _POLL_S = 1.0
-_NONE_NEW = (
-    "the backup has ended, but no new backup can be restored. The database may have damaged pages. "
-    "An older release hides that, and each full backup then deletes a good one: upgrade first"
-)
+_NONE_NEW = "the backup has ended, but no new backup can be restored. The database may have damaged pages"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +43,8 @@ def require_backups_configured(cluster_dir: ClusterDir) -> None:
 
 
 async def fetch_backups(cluster: ClusterClient) -> dict[str, Any]:
-    """Return the answer of GET /backups.  Raises NodeUnreachable and related errors.
-
-    A node of an older release does not report damage, so its answer is the last choice.
-    """
-    best = await cluster.get_best("/backups", lambda each: "damage" not in each.body)
+    """Return the answer of GET /backups.  Raises NodeUnreachable and related errors."""
+    best = await cluster.get_best("/backups")
     answer: dict[str, Any] = best.body
     return answer
 
@@ -74,7 +68,7 @@ async def request_backup(
             if found.get("damaged_backup") is not None:
                 raise PagesDamaged(found["damage"])
             if _backup_labels(found) <= _backup_labels(before):
-                raise ArchiveError(_NONE_NEW, hint="flightmode upgrade")
+                raise ArchiveError(_NONE_NEW)
             if full and found["wish"] != mine and found["backups"][-1]["kind"] != "full":
                 text = "a newer request replaced this one, and did not make a full backup"
                 raise RequestUnfinished(text, hint="flightmode backup now --full")

@@ -1,7 +1,6 @@
 """Finds out why a backup or a rehearsal has not started, when to say so, and when to give up.
 
 It only reads the answers of GET /backups.
-An older node sends fewer fields, and a missing field proves nothing.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -38,7 +38,7 @@ def compare_releases(answers: Sequence[NodeResponse], nodes: Sequence[StatusNode
     installed = [each for each in good if each["installed"] is not None]
     if not installed:
         # A node that answers without a release runs from a checkout, and so do the others.
-        failed = () if good else (each for each in answers if each.status != HTTPStatus.NOT_FOUND)
+        failed = () if good else answers
         unknown = [(each.node, AGENT, None, UNKNOWN) for each in failed]
         return _to_status_keys(None, unknown) if unknown else {}
     release = max(installed, key=lambda each: each["installed_wall_s"])["installed"]
@@ -58,8 +58,7 @@ def _to_status_keys(release: str | None, rows: Sequence[Row]) -> dict[str, Any]:
 
 def _node_process_rows(answer: NodeResponse, release: str, *, database: bool) -> Iterator[Row]:
     if answer.status != HTTPStatus.OK:
-        # Older releases don't have the route.
-        yield answer.node, AGENT, None, BEHIND if answer.status == HTTPStatus.NOT_FOUND else UNKNOWN
+        yield answer.node, AGENT, None, UNKNOWN
         return
     for name in node_process_names(database=database):
         runs = [each["release"] for each in answer.body["processes"] if each["name"] == name]
@@ -90,7 +89,7 @@ def describe_outdated(status: FullStatus) -> list[tuple[str, str, str]]:
             text = f"{each.machine} has a second proxy, of {runs}: it exits after its last client"
             found.append((state, text, ""))
         elif state == UNKNOWN and each.name == PROXY:
-            why = "it asks no node for the primary, so it is stopped, cut off, or too old"
+            why = "it asks no node for the primary, so it is stopped or cut off"
             found.append((state, f"the release of {who} is unknown: {why}", _UPGRADE))
         elif state == UNKNOWN and each.name == AGENT:
             text = f"the release of {who} is unknown: the node did not report it"

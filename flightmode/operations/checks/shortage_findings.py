@@ -14,19 +14,19 @@ from flightmode.health.resource_shortages import (
 from flightmode.model.monitoring.resource_limits import LimitsAnswer
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.choose_best_status import fetch_unless_older
+from flightmode.operations.clients.choose_best_status import fetch_from_node
 from flightmode.store import codec
 
 
 async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[Finding]:
     """Return the findings, from the node that gave this status.
 
-    There are none without etcd, which is a finding already, and none from an older node.
+    There are none without etcd, which is a finding already.
     """
+    if not status.store_reachable:
+        return []
     try:
-        if not status.store_reachable or (told := await fetch_unless_older(cluster, status.node, "/limits")) is None:
-            return []
-        limits = codec.from_data(LimitsAnswer, told)
+        limits = codec.from_data(LimitsAnswer, await fetch_from_node(cluster, status.node, "/limits"))
     except FlightmodeError as failure:
         return [build_shortage(UNKNOWN, "", f"It is unknown whether something runs out: {failure.message}.")]
     heard = [each.name for each in status.nodes if each.heard]
@@ -46,7 +46,7 @@ async def _reportable_for_s(cluster: ClusterClient, status: Status, node: str) -
     """Return for how long the report about this node could have been published.
 
     Without a node, that is the leader's report about PostgreSQL.  The time starts again with a new
-    term or release.  It is 0 for an older release, and for a node that doesn't answer.
+    term or release.  It is 0 for a node that doesn't answer.
     """
     state = status.state
     # With `--node`, the client knows only that node.

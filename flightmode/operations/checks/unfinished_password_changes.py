@@ -7,21 +7,21 @@ from flightmode.errors import FlightmodeError, PasswordChangeOpen, shell_quote
 from flightmode.health.finding import Finding, Level
 from flightmode.health.finding_codes import Unseen
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.choose_best_status import fetch_unless_older
+from flightmode.operations.clients.choose_best_status import fetch_from_node
 
 
 async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[Finding]:
-    """Return the findings.  Older nodes add none."""
+    """Return the findings."""
     unseen = []
 
     async def ask(node: str) -> dict[str, str]:
         try:
-            answer = await fetch_unless_older(cluster, node, "/passwords")
+            answer = await fetch_from_node(cluster, node, "/passwords")
         except FlightmodeError as failure:
             what = f"It is unknown whether {node} has an unfinished change of a password: {failure.message}."
             unseen.append(Unseen.build_finding(what, node))
             return {}
-        return {} if answer is None else dict(answer["unfinished"])
+        return dict(answer["unfinished"])
 
     told = await asyncio.gather(*map(ask, nodes))
     found = []

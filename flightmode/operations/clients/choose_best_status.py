@@ -54,9 +54,9 @@ async def fetch_or_none(cluster: ClusterClient, path: str) -> Any:
         return None
 
 
-async def fetch_unless_older(cluster: ClusterClient, node: str, path: str) -> Any:
-    """Return that node's answer, or None if its release lacks the path.  Raises FlightmodeError."""
+async def fetch_from_node(cluster: ClusterClient, node: str, path: str) -> Any:
+    """Return the body of that node's answer.  Raises FlightmodeError."""
     answer = await cluster.get(node, path)
-    if answer.status not in (200, 404) or (answer.status == 200 and answer.body is None):
+    if answer.status != 200 or answer.body is None:
         raise WrongAnswer(f"HTTP {answer.status}")
-    return answer.body if answer.status == 200 else None
+    return answer.body

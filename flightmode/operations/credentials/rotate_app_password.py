@@ -168,7 +168,7 @@ class PasswordChange:
             return await has()
 
     async def _check_proxy_logins(self, password: str, expected: str, which: str) -> None:
-        """Log in to every proxy.  A proxy of an older release knows only one password."""
+        """Log in to every proxy."""
         hosts = [host for host in map(self._desired_host, self.cluster_dir.machines) if host.has_proxy]
         command = login_test_command(self.cluster_dir.config, self.role)
         async with self.access.connect_to_hosts(self.cluster_dir, hosts) as remotes:
@@ -177,8 +177,7 @@ class PasswordChange:
                 said = ran.out.strip()
                 if said == expected:
                     continue
-                text = f"the proxy on {name} has {said} {which}. Run `flightmode upgrade` if it "
-                text += "is of an older release"
+                text = f"the proxy on {name} has {said} {which}"
                 if said not in (ACCEPTED, REFUSED):
                     why = (ran.err.strip().splitlines() or ["no answer"])[-1]
                     text = f"could not test {which} at the proxy on {name}: {why}"

@@ -78,6 +78,4 @@ class PassphraseChange:
         if ran.status == 0:
             return ran.out
         why = escape_unprintable((ran.err.strip().splitlines() or ["no answer"])[-1])
-        if f"No module named {WORKER}" in why:
-            why = "its release is too old for that. Run `flightmode upgrade` first"
         raise StepFailed(f"{node}: {why}")

@@ -23,7 +23,7 @@ from flightmode.remote.system_python import module_source_argv
 
 ACCESS_LOG: Final = f"{STATE_DIR}/{access_log.FILE}"
 NO_ACCESS_LOG: Final = (
-    "there is no access log on this machine. Its entry runs an older release (see `flightmode upgrade --plan`),"
+    "there is no access log on this machine. Its entry"
     " still has entry.access_log = false (run `flightmode provision`),"
     " or is not running (see `flightmode logs --entry`)"
 )

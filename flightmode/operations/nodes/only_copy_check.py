@@ -28,7 +28,7 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
         raise RequestRefused(text, hint=StandbyWasAhead.hint)
     if lost:
         return f"The cluster gives up what {name} has: {lost}.{silent}"
-    # An older release never knows.  A leader hands over first.
+    # A leader hands over first.
     is_in_step = node.streaming or (status.state is not None and status.state.leader == name)
     if node.only_here is None and is_leaving and not (drop_commits or is_in_step):
         text = (

@@ -20,7 +20,7 @@ UNREAD_APP_KEYS: Final = frozenset(
 )
 """The keys of [app] that no service reads, in any release.  A new key restarts the services until it is listed here."""
 FOLLOWED_APP_KEYS: Final = frozenset({"workers", "static", "start_s"})
-"""The keys that services read while they run (`machine/live_app_settings.py`), unless their release is older."""
+"""The keys that services read while they run (`machine/live_app_settings.py`)."""
 STAMPED_APP_KEYS: Final = frozenset({"run_once", "health_path", "check_path", "database"})
 """The keys that the steward and the proxy read at their start.  The agent follows them, or does not read them."""
 STAMPED_ALERT_KEYS: Final = frozenset({"rollback"})

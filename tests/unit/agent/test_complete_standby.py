@@ -185,7 +185,7 @@ async def test_the_command_asks_about_a_replay_that_stops_short_of_the_preview(
 
     async def submit(_cluster: object, request: Mock, *, json: bool) -> None:
         order = CompleteStandby(1, "ams", drops_commits=True, stops_at_any_loss="stop_at_any_loss" in request.body)
-        if shown := request.body.get(failover._PREVIEW):
+        if shown := request.body.get("preview"):
             order = replace(order, preview=LossPreview(**shown))
         try:
             await CompletionJob(order, copies, Mock(), Mock()).run()

@@ -83,7 +83,7 @@ def changed() -> None:
 
 
 DECISION = {"wall_s": WALL_S, "node": NODE, "rule": "follow", "why": WHY, "problem": WHY}
-COPY = {"urls": [], "notes": [f"{WHY}: {COMMAND}"], "until_wall_s": WALL_S}
+COPY = {"urls": [], "pooled_urls": [], "notes": [f"{WHY}: {COMMAND}"], "until_wall_s": WALL_S}
 SCREENS: dict[str, Callable[[], object]] = {
     "status": lambda: out.print(render_status(status())),
     "status --watch": lambda: out.print(FoldedRenderable(render_status(status())), crop=True),

@@ -67,7 +67,7 @@ class World:
     dies_at_post: str = ""
     dead: set[str] = field(default_factory=set)
     lacks: str = ""
-    """What the nodes lack: "entry", or its "route"."""
+    """What the nodes lack: nothing, or the entry."""
     fetches: list[list[PublicUrlProblem]] = field(default_factory=lambda: [[]])
     """What is wrong with the public URL at each fetch.  The last one stays."""
 
@@ -92,7 +92,6 @@ class World:
             entries = None if self.lacks else self.entries
             self._apps[self.lacks] = make_app(Face(), self.store, "main", ACCESS, inbox=inbox, entries=entries)
         path, _, query = url.partition("?")
-        path = path.replace("/entry", "/unknown") if self.lacks == "route" else path
         app = self._apps[self.lacks]
         reply = await call(app, method, path, body, query=query, certificate="operator")
         if method == "POST" and node == self.dies_at_post:
@@ -199,8 +198,6 @@ def test_a_wrong_name_or_a_missing_entry_is_told_with_what_to_type(world: World)
     assert hint("undrain", "wbe1") == "flightmode undrain web1"
     world.lacks = "entry"
     assert hint("drain", "web1") == "flightmode provision"
-    world.lacks = "route"
-    assert hint("maintenance", "on") == "flightmode upgrade"
     world.config.write_text(GOOD)
     assert hint("entry") == "flightmode explain FM732"
     assert world.wishes == EntryRequests()
@@ -269,10 +266,10 @@ def test_preflight_waits_for_each_database_node_s_test_record(world: World) -> N
     for node in ("ams", "fra"):
         assert f"GO     dns           the test record of {node} reached ns1 after 1.5 s" in ran.out
     assert "where do your uploads go?" in ran.out
-    world.lacks = "route"
+    world.lacks = "entry"
     checks: list[Any] = world.types("preflight", "--json").json["checks"]
     (line,) = (each for each in checks if each["name"] == "entry")
-    assert (line["go"], line["remedy"]) == (False, "flightmode upgrade")
+    assert (line["go"], line["remedy"]) == (False, "flightmode provision")
 
 
 def test_preflight_waits_until_the_address_is_back_at_the_bare_domain(world: World) -> None:
@@ -295,5 +292,5 @@ def test_a_flight_guards_the_changes_and_its_report_has_those_of_dns(world: Worl
     assert world.types("why", "--node", "fra", "--json").json == []
     landed = world.types("land").out
     assert (f"{removal}: it is drained" in landed, "long ago" in landed) == (True, False)
-    world.lacks = "route"
+    world.lacks = "entry"
     assert "not included: the changes of DNS" in world.types("why").err

@@ -167,8 +167,9 @@ class Verdicts:
 
 async def judge(cluster: Any, flight_days: float = 1, routes: dict[str, Any] | None = None) -> Verdicts:
     told, client = routes or await cluster.answer_routes(), AsyncMock()
+    told = {"/passwords": {"unfinished": {}}, "/processes": {"installed": None}} | told
     client.get.side_effect = lambda node, path: NodeResponse(node, 200 if path in told else 404, told.get(path))
-    client.get_best.side_effect = lambda path, _: NodeResponse("ams", 200, told[path])
+    client.get_best.side_effect = lambda path: NodeResponse("ams", 200, told[path])
     client.get_from_all.return_value = [NodeResponse("ams", 200, STATUS)], {}
     here = Mock(path=RECORDED, calls_people=False, tables=(), backup_pace=asdict(cluster.pace))
     read = replace(await read_reported_facts(cluster, NODES, cluster.pace, NOW), databases=NODES[:2], heard=NODES)
@@ -312,15 +313,6 @@ async def test_growing_data_gets_a_date_and_the_size_to_rent() -> None:
     assert signal.hurts_at_wall_s == pytest.approx(NOW + 17 * DAY_S, abs=DAY_S)
     assert "180 GB" in signal.cause
     assert [(await judge(cluster, days)).is_go for days in (10, 20)] == [True, False]
-
-
-async def test_the_answers_of_an_older_node_are_judged_too() -> None:
-    cluster = Cluster(backup_days=20, site_days=40)
-    routes = await cluster.answer_routes()
-    for key in ("second", "place", "damage", "wal_damage"):
-        del routes["/backups"][key]
-    del routes["/readings"]["dates"], routes["/readings"]["dependencies"][0]["certificate_life_s"]
-    assert (await judge(cluster, routes=routes)).concerns == {"FM970", "FM993"}
 
 
 async def test_limits_that_this_release_cannot_read_are_unknown_and_not_missing() -> None:

@@ -1,7 +1,6 @@
 """The setup that `test_status.py` shares with other tests."""
 
 import json
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -23,17 +22,23 @@ class Nodes:
     speaks: bool = True
     processes: Body | None = None
     readings: Body | None = None
+    nodes: tuple[str, ...] = ("ams", "fra", "wit")
 
     async def get_from_all(self, _: str) -> tuple[list[NodeResponse], Body]:
         healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
         return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
 
-    async def get_best(self, _: str, better: Callable[[NodeResponse], float] = lambda _: 0.0) -> NodeResponse:
+    async def get_best(self, _: str) -> NodeResponse:
         if not self.backups:
             raise NodeUnreachable("no node answers")
-        return min((NodeResponse("ams", 200, each) for each in self.backups), key=better)
+        return NodeResponse("ams", 200, self.backups[0])
 
     async def get(self, node: str, path: str) -> NodeResponse:
-        answers = {"/health": {"speaks": self.speaks}, "/processes": self.processes}
-        body = self.readings if path == "/readings" else answers.get(path)
-        return NodeResponse(node, 404 if body is None else 200, body)
+        answers = {
+            "/health": {"speaks": self.speaks},
+            "/processes": self.processes or {"installed": None},
+            "/passwords": {"unfinished": {}},
+            "/limits": {"wall_s": 0.0, "running_s": 0.0, "reports": []},
+            "/readings": self.readings or {"nodes": []},
+        }
+        return NodeResponse(node, 200 if path in answers else 404, answers.get(path))

@@ -17,14 +17,13 @@ from flightmode.operations.status import fetch_full_status
 from tests.unit.operations.status_setup import GREEN, RECORDED, Body, Nodes
 from tests.unit.statuses import status_of
 
-OLD_BACKUPS: Body = {
+BACKUPS: Body = {
     "wall_s": 100.0,
     "newest_wall_s": 90.0,
     "spans": [],
-    **dict.fromkeys(("running", "problem", "rehearsal_problem", "rehearsed_wall_s")),
+    **dict.fromkeys(("damage", "running", "problem", "rehearsal_problem", "rehearsed_wall_s")),
 }
-BACKUPS = OLD_BACKUPS | {"damage": None}
-DAMAGED = OLD_BACKUPS | {"damage": "the database has damaged pages"}
+DAMAGED = BACKUPS | {"damage": "the database has damaged pages"}
 MACHINE: Body = {
     "wall_s": json.loads(RECORDED.read_text())["wall_s"],
     "cores": 1,
@@ -80,12 +79,11 @@ async def test_it_stays_green_if_all_is_well() -> None:
     ("nodes", "words"),
     [
         (Nodes([DAMAGED]), "damaged pages"),
-        (Nodes([OLD_BACKUPS, DAMAGED]), "damaged pages"),
         (Nodes([]), "backups: their state is unknown: no node answers"),
         (Nodes([BACKUPS], speaks=False), "could not alert anyone"),
         (Nodes([BACKUPS], processes=BEHIND), "runs old, not new"),
     ],
-    ids=["damage", "an older node answers first", "no answer", "mute", "behind"],
+    ids=["damage", "no answer", "mute", "behind"],
 )
 async def test_the_first_line_and_the_json_agree_with_strict(nodes: Nodes, words: str) -> None:
     seen, shown = await seen_on(nodes)

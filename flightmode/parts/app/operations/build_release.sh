@@ -1,5 +1,4 @@
 ## Builds a release as the application's user, and then makes it read-only.
-@refuse_old_run_script@
 @install_tools@
 echo "$python" > @at.last_python_file@
 rm -rf @at.built_markers_dir@/@release@ @at.images_dir@/@release@ @home@

@@ -78,14 +78,12 @@ async def add_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: st
     async with _open_operator_client(cluster_dir) as operator, secret.open_client() as ci:
 
         async def admit(node: str) -> None:
-            if await _fetch_admitted(operator, node) is None:
-                raise StepFailed("its release knows no secrets for CI: run `flightmode upgrade` first")
             await _install_lists(cluster_dir, access, node, certificates)
             # A public status proves nothing, and the list does not prove that TLS accepts the certificate.
             answer = await ci.get(node, "/status")
             if answer.status == HTTPStatus.FORBIDDEN:
                 raise error_from_response(answer)
-            if certificate.fingerprint not in (await _fetch_admitted(operator, node) or {}).values():
+            if certificate.fingerprint not in (await _fetch_admitted(operator, node)).values():
                 raise StepFailed("it does not admit the new secret")
 
         problems = await _collect_problems(_list_database_contacts(cluster_dir), admit)
@@ -117,7 +115,7 @@ async def remove_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name:
 
         async def revoke(node: str) -> None:
             await _install_lists(cluster_dir, access, node, certificates)
-            if name in (await _fetch_admitted(operator, node) or {}):
+            if name in await _fetch_admitted(operator, node):
                 raise StepFailed("it still admits the secret")
 
         problems = await _collect_problems(_list_database_contacts(cluster_dir), revoke)
@@ -185,11 +183,9 @@ async def _install_lists(
             raise StepFailed(f"the lists of certificates can't be installed: {renamed.err.strip()}")
 
 
-async def _fetch_admitted(operator: ClusterClient, node: str) -> dict[str, str] | None:
-    """Return the fingerprints that a node admits, by name.  None from an older release, which admits none."""
+async def _fetch_admitted(operator: ClusterClient, node: str) -> dict[str, str]:
+    """Return the fingerprints that a node admits, by name."""
     answer = await operator.get(node, "/ci")
-    if answer.status == HTTPStatus.NOT_FOUND:
-        return None
     if answer.status != HTTPStatus.OK:
         raise error_from_response(answer)
     return dict(answer.body["admitted"])

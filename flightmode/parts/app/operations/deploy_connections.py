@@ -378,7 +378,7 @@ async def connect_machines(
 
 
 async def fetch_cluster_record(cluster_dir: ClusterDir) -> DeployRecord | None:
-    """Return the record in etcd.  None: the nodes have none, run an older version, or don't answer."""
+    """Return the record in etcd.  None: the nodes have none, or don't answer."""
 
     async def ask(cluster: ClusterClient, node: str) -> DeployRecord | None:
         with suppress(FlightmodeError, TimeoutError):

@@ -17,7 +17,6 @@ from flightmode.errors import (
     InterfaceError,
     NodeUnreachable,
     NoEntry,
-    RequestWrong,
     StoreError,
     StoreUnknown,
 )
@@ -197,10 +196,7 @@ class DeployTraffic:
             if request is None:
                 await self._request_drain(cluster, overview, machine)
             if request is None or self._is_own_drain(request):
-                # Older nodes refuse this field.  Their `status` shows the drain without its reason.
-                with suppress(RequestWrong):
-                    body = {"machine": machine, "app_only": True, "is_behind": True}
-                    await post_request(cluster, DRAIN_PATH, body)
+                await post_request(cluster, DRAIN_PATH, {"machine": machine, "app_only": True, "is_behind": True})
             self._report(Caution(f"{machine} is drained, so no customer gets its old release."))
         else:
             self._warn_not_drained(machine)

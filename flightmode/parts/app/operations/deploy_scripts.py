@@ -12,7 +12,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import health_check_path, site_of
-from flightmode.model.app.app_paths import PRODUCTION, PROJECT_LINK, AppInstance
+from flightmode.model.app.app_paths import PRODUCTION, AppInstance
 from flightmode.model.hosts.durable_shell import (
     render_close_cache,
     render_durable_move,
@@ -32,7 +32,6 @@ from flightmode.parts.app.operations.install_scripts import (
     install_uv_and_git,
     prune_pythons,
 )
-from flightmode.parts.app.project.build_failures import OLD_RUN_SCRIPT
 from flightmode.parts.app.project.build_plan import BuildPlan
 from flightmode.parts.app.provision.temporary_files import render_disk_tmp
 from flightmode.parts.app.provision.unit_change_commands import restart_units_command
@@ -143,7 +142,6 @@ def build_release(config: Config, release: str, plan: BuildPlan | None = None) -
     return render_program(
         __file__,
         "build_release.sh",
-        refuse_old_run_script=_refuse_old_run_script(at) if plan and plan.directory != "." else "",
         install_tools=install_tools(at, plan, config.app.python_mirror),
         at=at,
         release=release,
@@ -169,11 +167,6 @@ def survey_wheels(config: Config, release: str, plan: BuildPlan) -> str:
 {render_open_cache(at.cache_dir)}
 install -d -m 750 -o {at.user} -g {at.user} {at.cache_dir}
 {run_in_sandbox(config, at.check_unit, ".", script, [f"ReadWritePaths={at.cache_dir}", *BUILD_LIMITS], ":")}"""
-
-
-def _refuse_old_run_script(at: AppInstance) -> str:
-    """The script of an older Flightmode would start a workspace's member in the wrong directory."""
-    return sh(t"grep -qF {PROJECT_LINK} {at.run_script} || {{ echo {OLD_RUN_SCRIPT}; exit 1; }}")
 
 
 def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:

@@ -13,7 +13,6 @@ from flightmode.errors import (
     DeployBusy,
     DeployOutcomeUnknown,
     FlightmodeError,
-    RequestRefused,
     WrongAnswer,
     error_from_code,
 )
@@ -72,7 +71,7 @@ class OrderClient:
         """Whether it is known to have it, and may be carrying it out.  If not, a rollback can use SSH."""
 
     async def find_nodes_without_orders(self) -> list[str]:
-        """Return the database nodes that run an older release, or have no [app] yet.
+        """Return the database nodes that have no [app] yet.
 
         If there are none, `record` has been read.  Raises a node's error if that was not possible.
         """
@@ -90,14 +89,16 @@ class OrderClient:
         self._nodes.sort(key=lambda node: node not in self._answering)
         return []
 
-    async def fetch_packing_settings(self) -> tuple[dict[str, Any], str | None]:
-        """Return the keys of [app] that decide how a release is packed, and a node's `uname -m` unless it is older."""
+    async def fetch_packing_settings(self) -> tuple[dict[str, Any], str]:
+        """Return the keys of [app] that decide how a release is packed, and a node's `uname -m`."""
         body = await self._get_from_any_node(SETTINGS_PATH)
         settings = body.get("app") if isinstance(body, dict) else None
         if not isinstance(settings, dict):
             raise WrongAnswer("the nodes don't tell their settings of [app]")
         architecture = body.get("architecture")
-        return settings, architecture if isinstance(architecture, str) else None
+        if not isinstance(architecture, str):
+            raise WrongAnswer("the nodes don't tell their architecture")
+        return settings, architecture
 
     async def carry_out(self, request: OrderRequest, packed: PackedRelease | None = None) -> OrderOutcome:
         """Give the order, or join the same one if it is open, and watch it to its end.
@@ -161,7 +162,6 @@ class OrderClient:
         """Upload the archive, and the layers of an image that no kept release has.  Return the nodes that have all."""
         holders: Sequence[str] = self._answering
         if packed.read_chunk is not None and (image := read_image(packed.archive)):
-            await self._refuse_nodes_without_images()
             known = {key for keys in self.record.layers.values() for key in keys}
             layers = [layer for layer in image.layers if layer.key not in known]
             size_mb = sum(layer.size for layer in layers) / 10**6
@@ -186,14 +186,6 @@ class OrderClient:
             if is_due:
                 renewed_s = time.monotonic()
         return holders
-
-    async def _refuse_nodes_without_images(self) -> None:
-        """Raise RequestRefused if an older node may conduct.  It would build the image's archive as source code."""
-        replies = await asyncio.gather(*(self._get_or_error(node, SETTINGS_PATH) for node in self._answering))
-        answers = [reply for reply in replies if isinstance(reply, NodeResponse) and reply.status == 200]
-        if older := [answer.node for answer in answers if "architecture" not in answer.body]:
-            text = f"the release of Flightmode on {' and '.join(older)} can't deploy an image. Nothing was changed"
-            raise RequestRefused(text, hint="flightmode upgrade")
 
     async def _watch(self, order_id: str) -> OrderOutcome:
         """Report each line once, and return the outcome.  Raises DeployOutcomeUnknown."""

@@ -62,8 +62,8 @@ class ClusterPacking:
     """What CI learns from the cluster, to pack a release."""
 
     app: Application
-    architecture: str | None
-    """A node's `uname -m`.  An older node tells none."""
+    architecture: str
+    """A node's `uname -m`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +129,8 @@ class OwnerOrders:
             )
         return await self._roll_back_by_ssh(unseen.release, cause)
 
-    async def fetch_architecture(self) -> str | None:
-        """Return a node's `uname -m`.  An older node tells none."""
+    async def fetch_architecture(self) -> str:
+        """Return a node's `uname -m`."""
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)
             try:

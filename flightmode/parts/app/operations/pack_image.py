@@ -29,11 +29,8 @@ def refuse_without_image(app: Application) -> None:
         raise RequestWrong(text, hint="flightmode deploy --help")
 
 
-def derive_platform(machine: str | None) -> str:
-    """Return the platform for a node's `uname -m`.  An older node tells none.  Raises RequestRefused."""
-    if machine is None:
-        text = "the cluster runs a release of Flightmode that can't deploy an image. Nothing was changed"
-        raise RequestRefused(text, hint="flightmode upgrade")
+def derive_platform(machine: str) -> str:
+    """Return the platform for a node's `uname -m`.  Raises RequestRefused."""
     if machine not in ARCHITECTURES:
         text = f"the nodes' architecture is {machine[:20]!r}, and images run only on {' and '.join(ARCHITECTURES)}"
         raise RequestRefused(text, hint="flightmode deploy --help")

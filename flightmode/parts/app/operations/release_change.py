@@ -156,7 +156,7 @@ async def report_deploy_events(cluster_dir: ClusterDir, kind: str, release: str 
 
 
 async def _post_to_nodes(cluster_dir: ClusterDir, body: dict[str, str]) -> None:
-    """Post to every node.  An older release answers 404, and one record is enough."""
+    """Post to every node.  One record is enough."""
     with suppress(FlightmodeError, TimeoutError):
         async with (
             asyncio.timeout(_POST_WITHIN_S),

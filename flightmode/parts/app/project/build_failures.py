@@ -13,7 +13,6 @@ NO_PYTHON: Final = "no Python could be installed for"
 CHANGES_LOCK: Final = "app.python_packages would change the installed version of"
 LACKS_EXTRA: Final = "pylock.toml lacks something that pyproject.toml asks for"
 NO_STATIC_FOLDER: Final = "the project has no static folder"
-OLD_RUN_SCRIPT: Final = "this machine was set up by a Flightmode that knows no uv workspaces"
 FITS_PYTHON: Final = "the packages fit Python"
 """The build itself adds these to the output."""
 
@@ -114,8 +113,6 @@ def explain_build(output: str, package_list: str) -> FailureExplanation:
     """Name the cause of a failed build."""
     text, edit = _unwrap_uv_output(output), sh(t"sensible-editor {package_list}")
     edit = RENEW.get(package_list, edit)
-    if OLD_RUN_SCRIPT in output:
-        return FailureExplanation(OLD_RUN_SCRIPT, "Bring it up to date.", "flightmode provision")
     if output.startswith(NO_STATIC_FOLDER):
         remedy = "Commit it, let `app.build` make it, or correct [app.static]."
         remedy += " A link out of the project does not count."

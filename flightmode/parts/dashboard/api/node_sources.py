@@ -48,8 +48,6 @@ class NodeSources:
             reply = await client.get(api_url(self._config, node) + path, _WITHIN_S)
         if (answer := reply.parse_json()) is None:
             raise NodeUnreachable(f"{node} does not answer")
-        if reply.status == 404:
-            raise NodeUnreachable(f"{node} runs an older release")
         if reply.status != 200:
             raise NodeUnreachable(answer["error"]["message"])
         return answer

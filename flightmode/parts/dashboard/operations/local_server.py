@@ -16,7 +16,7 @@ from typing import Final
 import uvicorn
 
 from flightmode.config.derived.derived_values import list_database_nodes
-from flightmode.errors import FlightmodeError, NodeTooOld, NotAllowed, PortTaken, WrongAnswer
+from flightmode.errors import FlightmodeError, NotAllowed, PortTaken, WrongAnswer
 from flightmode.operations.clients.api import ClusterClient, fetch_statuses
 from flightmode.operations.clients.submit_and_await_request import operator_client, operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -94,11 +94,9 @@ def listen_on_loopback(port: int) -> socket.socket:
 async def check_page_is_served(nodes: DashboardNodePool) -> None:
     """Check that a node serves the page's data to this certificate.
 
-    Raises NodeUnreachable, NodeTooOld, NotAllowed, WrongAnswer.
+    Raises NodeUnreachable, NotAllowed, WrongAnswer.
     """
     status = (await nodes.forward_get(ForwardedRequest("GET", f"{PAGE}/now"))).status
-    if status == 404:
-        raise NodeTooOld("the nodes that answer run an older release, which has no dashboard")
     if status == 403:
         raise NotAllowed("the nodes don't admit this certificate")
     if status not in (200, 503):

@@ -75,7 +75,7 @@ class DashboardNodePool:
     async def forward_get(self, request: ForwardedRequest) -> HttpsReply:
         """Return the first good answer, or else a node's refusal.  Raises NodeUnreachable.
 
-        A 404 is no good answer, because a node of an older release lacks the page.
+        A 404 is no good answer, because another node may have the page during an upgrade.
         """
         unfit = self.witnesses if request.target.startswith(_NOT_AT_A_WITNESS) else ()
         waiting = [each for each in self.order if each not in unfit]

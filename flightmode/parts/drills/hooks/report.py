@@ -32,7 +32,7 @@ async def _refuse_change(cluster: ClusterClient) -> None:
     try:
         answer = codec.from_data(drill.DrillsAnswer, (await cluster.get_best(drill.PATH)).body)
     except FlightmodeError:
-        # An older release has no drills, and no drill begins without etcd.
+        # No drill begins without etcd.
         return
     if is_fault_on_or_pending(answer):
         refuse_during_drill(answer.drills, "the command has stopped")

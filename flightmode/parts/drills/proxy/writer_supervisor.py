@@ -36,7 +36,7 @@ class WriterOrdersClient:
         self._turn = 0
 
     async def fetch_orders(self, report: WriterReport) -> WriterOrders | None:
-        """Return the orders.  None if the node is silent, lacks etcd, or is an older release."""
+        """Return the orders.  None if the node is silent, or lacks etcd."""
         urls = self._urls()
         url, body = urls[self._turn % len(urls)] + WRITER_PATH, json.dumps(codec.to_data(report)).encode()
         reply = await self._client.post(url, body, _WITHIN_S)

@@ -60,7 +60,7 @@ def _describe_drill(result: DrillResultRecord) -> str:
 
 
 def run_drill_checks(facts: DrillFacts | None, wall_s: float, *, has_entry: bool) -> Iterator[Finding]:
-    """Yield the age of each kind.  `facts` is None if no node could tell, as in older releases."""
+    """Yield the age of each kind.  `facts` is None if no node could tell."""
     if facts is None:
         yield advise("it is unknown when drills ran: no node could say")
         return

@@ -200,7 +200,7 @@ def _advance_ready_phase(
         return DrillStep(replace(drills, running=drill))
     # A proxy that is left out could pause for long or lose rows, and the drill would still pass.
     if late := sorted({*look.proxies, *(each.proxy for each in found)} - set(ready)):
-        why = f"the writer on {late[0]} has not started. An older release of the proxy has none"
+        why = f"the writer on {late[0]} has not started"
         return DrillStep(replace(drills, running=replace(drill, why=why)))
     drill = replace(drill, writers=ready)
     if over := fault_evidence.describe_excess_pause(drill, look):

@@ -207,7 +207,7 @@ class EntryController:
                     await self._master.read_table(worker.pid, ANSWERS_TABLE), machines
                 )
             except HaproxySilent:
-                # It has just ended, or runs the configuration of an older release.
+                # It has just ended.
                 tables[worker.pid] = None
         return self._answers.add_look(tables, self._now_s())
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from flightmode.errors import FlightmodeError, NoEntry, RequestUnknown, RequestWrong, StoreError, StoreUnknown
+from flightmode.errors import FlightmodeError, NoEntry, RequestUnknown, StoreError, StoreUnknown
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_overview import HURRY_QUERY, PATH, AddressChange, EntryOverview
 from flightmode.operations.clients.api import ClusterClient
@@ -56,17 +56,13 @@ class PublicUrlProblem:
 async def fetch_overview(cluster: ClusterClient, *, hurries: bool = False) -> EntryOverview:
     """Return what the nodes know together.  Raises NoEntry, NodeUnreachable.
 
-    With `hurries`, the entries follow the next drains sooner.  Older nodes ignore that.
+    With `hurries`, the entries follow the next drains sooner.
     """
     try:
         answers, _ = await cluster.get_from_all(f"{PATH}?{HURRY_QUERY}" if hurries else PATH)
     except RequestUnknown:
         text = "the nodes don't have the [entry] of flightmode.toml yet"
         raise NoEntry(text, hint="flightmode provision") from None
-    except RequestWrong:
-        # A release without this route answers so.
-        text = "the nodes run an older release, which has no web entry"
-        raise NoEntry(text, hint="flightmode upgrade") from None
     return merge_overviews([codec.from_data(EntryOverview, each.body) for each in answers])
 
 
@@ -104,7 +100,7 @@ async def wait_for_rule(
         try:
             seen = await fetch_overview(cluster)
         except FlightmodeError as failure:
-            # During an upgrade, only an older node may answer for a moment.
+            # During `provision`, only a node without [entry] may answer for a moment.
             if not (failure.retry or isinstance(failure, NoEntry)):
                 raise
             left: Sequence[PendingCondition] = [PendingCondition("nodes", "", failure.message)]

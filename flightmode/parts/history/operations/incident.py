@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
-from flightmode.errors import FlightmodeError, NoRecord, ReportUnwritable, WrongAnswer
+from flightmode.errors import FlightmodeError, ReportUnwritable, WrongAnswer
 from flightmode.model.monitoring import history_record
 from flightmode.model.monitoring.history_record import HistoryPage, UptimePage
 from flightmode.model.text.format_duration import humanize_duration
@@ -141,8 +141,6 @@ async def _fetch_node_pages[Page: (HistoryPage, UptimePage)](
         while len(pages) < _MOST_PAGES:
             after = f"&{urlencode({'after': pages[-1].after})}" if pages else ""
             answer = await cluster.get(node, path + after)
-            if answer.status == 404:
-                return NoRecord(f"{node} runs an older release, which keeps no record")
             if answer.status != 200:
                 return error_from_response(answer)
             pages.append(codec.from_data(kind, answer.body))

@@ -15,7 +15,7 @@ from flightmode.shell_template import sh
 
 
 async def fetch_and_render_page(cluster_dir: ClusterDir, cluster: ClusterClient) -> str:
-    """Return the page as a steward would push it now.  Raises NodeUnreachable, NoRecord."""
+    """Return the page as a steward would push it now.  Raises NodeUnreachable."""
     section, wall_s = cluster_dir.config.status_page, time.time()
     async with cluster:
         answers = await fetch_statuses(cluster)

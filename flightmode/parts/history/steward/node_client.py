@@ -19,7 +19,7 @@ _KEEP_S: Final = 25.0
 
 
 class RecordNodeClient(Protocol):
-    """The nodes' APIs.  A node that does not answer, or has an older release, gives None."""
+    """The nodes' APIs.  A node that does not answer gives None."""
 
     async def fetch_changes(self, node: str, asked: RecordNewsRequest) -> RecordNews | None:
         """Ask what the node sees."""

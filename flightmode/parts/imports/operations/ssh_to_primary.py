@@ -67,7 +67,7 @@ async def _send_request(cluster_dir: ClusterDir, request: ImportRequest, report:
         process = await host.start_command(f"exec {RELEASE_PYTHON} {shlex.join(argv)}")
         try:
             with suppress(BrokenPipeError):
-                # A node that lacks the worker has ended already, and its output says so.
+                # A worker that could not start has ended already, and its output says why.
                 process.stdin.write(json.dumps(words).encode() + b"\n")
             return await _read_result(process, host.name, report)
         except asyncio.CancelledError:
@@ -95,10 +95,6 @@ async def _read_result(process: SshSession, node: str, report: Report) -> dict[s
     if process.returncode is None:
         raise _build_ssh_lost_error(node)
     said = errors.decode(errors="replace").strip()
-    if f"No module named {_WORKER}" in said:
-        raise ImportFailed(f"{node} runs a release that can't import", hint="flightmode upgrade")
-    if "unexpected keyword argument 'accept'" in said:
-        raise ImportFailed(f"{node} runs a release without --accept", hint="flightmode upgrade")
     raise ImportFailed(f"the import on {node} ended with {process.returncode}: {said[-_SHOWN:]}")
 
 

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 
-from flightmode.errors import FlightmodeError, NodeTooOld, NodeUnreachable, RequestUnfinished, RequestWrong
+from flightmode.errors import FlightmodeError, NodeUnreachable, RequestUnfinished, RequestWrong
 from flightmode.model.postgres.running_queries import (
     STOP_PATH,
     NodeQueries,
@@ -31,8 +31,6 @@ async def ask_all_nodes[T](cluster: ClusterClient, path: str, kind: type[T]) -> 
     async def ask_node(node: str) -> T | FlightmodeError:
         try:
             response = await cluster.get(node, path)
-            if response.status == 404:
-                return NodeTooOld(f"{node} runs an older release, which does not have `flightmode queries`")
             return codec.from_data(kind, response.body) if response.status == 200 else error_from_response(response)
         except FlightmodeError as failure:
             return failure

@@ -67,10 +67,10 @@ async def test_nothing_is_said_when_every_process_is_current() -> None:
 
 async def test_a_process_that_is_behind_is_shown_and_fails_a_strict_status() -> None:
     wit = await Node("wit", steward="").asked_by("Python/3.11 aiohttp/3.9")
-    seen = await status(Node("ams", fence="old"), NodeResponse("fra", 404, None), wit)
+    seen = await status(Node("ams", fence="old"), NodeResponse("fra", 503, None), wit)
     assert said(seen) == [
         "the fence of ams runs old, not new",
-        "the agent of fra runs an older release, not new",
+        "the release of the agent of fra is unknown: the node did not report it",
         "the release of the steward of wit is unknown: the process was not seen",
         "the proxy of web runs an older release, not new",
     ]
@@ -103,17 +103,14 @@ async def test_a_silent_proxy_is_unknown_only_if_every_node_answers() -> None:
 
 
 async def test_nodes_that_provision_did_not_install_add_nothing() -> None:
-    assert await status(Node("ams", None), NodeResponse("fra", 404, None)) == STATUS
-
-
-async def test_nodes_of_a_release_without_the_route_add_nothing() -> None:
-    assert await status(NodeResponse("ams", 404, None), NodeResponse("fra", 404, None)) == STATUS
+    assert await status(Node("ams", None), NodeResponse("fra", 503, None)) == STATUS
 
 
 async def test_the_releases_are_unknown_when_no_node_could_be_asked() -> None:
-    seen = await status(NodeResponse("ams", 503, None), NodeResponse("fra", 404, None))
+    seen = await status(NodeResponse("ams", 503, None), NodeResponse("fra", 503, None))
     assert seen["release"] is None
-    assert said(seen) == ["the release of the agent of ams is unknown: the node did not report it"]
+    unknown = "is unknown: the node did not report it"
+    assert said(seen) == [f"the release of the agent of {node} {unknown}" for node in ("ams", "fra")]
     assert set(said(seen)) <= set(list_concerns(status_of(seen)))
 
 

@@ -111,7 +111,7 @@ async def test_status_names_the_next_command_until_the_change_is_finished(here: 
     assert await remedies() == []
 
 
-async def test_a_node_that_does_not_tell_its_passwords_is_unknown_unless_it_is_older() -> None:
+async def test_a_node_that_does_not_tell_its_passwords_is_unknown() -> None:
     nodes = AsyncMock()
     nodes.get.side_effect = [
         NodeUnreachable("late"),
@@ -119,7 +119,7 @@ async def test_a_node_that_does_not_tell_its_passwords_is_unknown_unless_it_is_o
         NodeResponse("c", 404, {}),
     ]
     found = await fetch_password_findings(nodes, ["a", "b", "c"])
-    assert [(each.code, each.node) for each in found] == [("FM680", "a"), ("FM680", "b")]
+    assert [(each.code, each.node) for each in found] == [("FM680", "a"), ("FM680", "b"), ("FM680", "c")]
 
 
 def test_a_list_that_can_not_be_read_is_refused_and_a_missing_one_is_not(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from flightmode.api.server.auth import CallerKind
-from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
+from flightmode.errors import NodeUnreachable, NotAllowed, PortTaken, WrongAnswer
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import StatusAnswer
 from flightmode.operations.clients.https import HttpsReply, RequestNotSent
@@ -197,9 +197,9 @@ def test_a_node_that_knows_nothing_new_is_left() -> None:
     assert nodes.order[0] == "c"
 
 
-async def test_the_command_tells_an_older_release_from_a_refused_certificate() -> None:
+async def test_the_command_tells_a_missing_page_from_a_refused_certificate() -> None:
     await check_page_is_served(Port(a=404).nodes)
-    with pytest.raises(NodeTooOld):
+    with pytest.raises(WrongAnswer):
         await check_page_is_served(Port(a=404, b=404, c=RequestNotSent()).nodes)
     with pytest.raises(NotAllowed):
         await check_page_is_served(Port(**dict.fromkeys("abc", 403)).nodes)

@@ -1,6 +1,5 @@
 """`flightmode incident` and `uptime`, from the nodes' SQLite files to the screen."""
 
-import json
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -27,7 +26,6 @@ class Nodes:
     """The nodes' APIs, in place of the network.  A node without a record does not answer."""
 
     directory: Path
-    old: set[str] = field(default_factory=set)
     hosts: dict[str, str] = field(default_factory=dict)
 
     def keep(self, *records: HistoryPage) -> None:
@@ -40,8 +38,6 @@ class Nodes:
     def answer(self, host: str, target: str) -> tuple[int, bytes]:
         node, url = self.hosts[host], urlsplit(target)
         file, query = self.directory / node / history_record.FILE, dict(parse_qsl(url.query))
-        if node in self.old:
-            return 404, json.dumps({"error": {}}).encode()
         if not file.exists():
             raise ConnectionRefusedError("refused")
         asked = float(query["from"]), float(query["to"]), query.get("after", "")
@@ -127,18 +123,15 @@ def test_a_report_gets_a_name_and_never_replaces_an_edited_file(nodes: Nodes, ty
 
 def test_without_an_incident_the_unknown_is_named(nodes: Nodes, types: Types) -> None:
     nodes.keep(record("fra"))
-    nodes.old.add("wit")
     said = types("incident").out
     assert "No incident is recorded" in said
-    assert "wit runs an older release" in said
+    assert "wit" in said
     assert "The record begins on Monday 2026-12-21 01:00:00 CET" in said
     assert types("incident", "--report", "--json").error["code"] == "FM550"
 
 
 def test_no_answer_and_wrong_options_are_errors(nodes: Nodes, types: Types) -> None:
     assert types("incident", "--json").error["code"] == "FM520"
-    nodes.old.update(NODES)
-    assert types("uptime", "--json").error["code"] == "FM552"
     for words in (("--list", "--last"), ("--list", "--report"), ("x.md",)):
         assert types("incident", *words).status == 64
 
