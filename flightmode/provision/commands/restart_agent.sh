@@ -8,11 +8,6 @@ systemctl start --no-block "$stand_in"
 tries=0
 while ! is ActiveState active; do
     if is ActiveState failed; then
-        if is ExecMainStatus 2; then
-            systemctl reset-failed "$stand_in"
-            systemctl restart "$agent"
-            exit
-        fi
         echo "the agent was not restarted, as nothing can stand in: journalctl -u $stand_in" >&2
         exit 1
     fi

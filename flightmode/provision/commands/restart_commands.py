@@ -30,8 +30,7 @@ def restart_agent_command() -> str:
     with a stand-in meanwhile (daemon/agent_process/agent_lock.py).
 
     It ends when the new agent has the lock.  The status `NOT_YET` means that the machine is too
-    slow right now, and nothing has changed.  An older release has no stand-in (it exits with 2), so
-    there the agent simply restarts.
+    slow right now, and nothing has changed.
     """
     comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
     comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'

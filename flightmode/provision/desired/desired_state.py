@@ -38,7 +38,6 @@ from flightmode.provision.desired.logrotate import render_logrotate_config
 from flightmode.provision.desired.nftables import render_node_firewall
 from flightmode.provision.desired.systemd_units import (
     RETIRED,
-    WATCHED,
     agent_unit,
     fence_unit,
     firewall_unit,
@@ -253,7 +252,6 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
         *_revocation_list_file(bundle),
         *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
         DesiredFile(f"{ETCD_DROP_INS}/neighbours.conf", render_etcd_peers_drop_in(config).encode(), PUBLIC),
-        *_build_watchdog_drop_ins(units),
         DesiredFile(KEPT_MEMORY, SYSTEM_SLICE_DROP_IN.encode(), PUBLIC),
         DesiredFile(f"{ETC}/firewall.nft", rules, PUBLIC, (FIREWALL,), judge="nft -c -f -"),
         *(file for file in brought if file.path not in unwanted),
@@ -265,7 +263,7 @@ def _build_node_host(config: Config, name: str, bundle: HostBundle) -> DesiredHo
     ports = [me.etcd_client_port, me.etcd_peer_port, me.api_port, me.heartbeat_port]
     packages = ["etcd-server", "nftables", "python3", "ca-certificates"]
     masked = ["etcd.service", "postgresql.service"] if database else ["etcd.service"]
-    directories = _node_directories(user, units)
+    directories = _node_directories(user)
     if database:
         files.append(DesiredFile(LOGROTATE, render_logrotate_config(config, name).encode(), PUBLIC))
         files.append(DesiredFile(LOGROTATE_TIMES, _HOURLY.encode(), PUBLIC))
@@ -306,17 +304,7 @@ def _build_sysctl_file(kernel: Mapping[str, object]) -> DesiredFile:
     return DesiredFile(KERNEL, text, PUBLIC)
 
 
-def _build_watchdog_drop_ins(units: Mapping[str, str]) -> list[DesiredFile]:
-    """Repeat `WATCHED` where an older release leaves it, for the services that it does not restart at once.
-
-    A running watchdog outlives a reload of its unit.  Under an older unit, systemd would ignore the beats, and
-    kill the service.
-    """
-    text = f"[Service]\n{WATCHED}".encode()
-    return [DesiredFile(f"{UNITS}/{name}.d/watchdog.conf", text, PUBLIC) for name in (FENCE, AGENT) if name in units]
-
-
-def _node_directories(user: str, units: Mapping[str, str]) -> dict[str, Ownership]:
+def _node_directories(user: str) -> dict[str, Ownership]:
     return {
         ETC: ROOT_OWNED,
         f"{ETC}/tls": Ownership(0o700, f"{user}:{user}"),
@@ -325,7 +313,6 @@ def _node_directories(user: str, units: Mapping[str, str]) -> dict[str, Ownershi
         STATE: Ownership(0o755, f"{user}:{user}"),
         f"{STATE}-etcd": Ownership(0o700, f"{OWN_USER}:{OWN_USER}"),
         ETCD_DROP_INS: ROOT_OWNED,
-        **{os.path.dirname(each.path): ROOT_OWNED for each in _build_watchdog_drop_ins(units)},
         os.path.dirname(KEPT_MEMORY): ROOT_OWNED,
     }
 

@@ -267,25 +267,23 @@ case "$*" in
         asked=$(grep -c ActiveState "$HERE/calls")
         [ "$STATE" != failed ] || [ "$asked" -gt 2 ] || STATE=activating
         grep -q restart "$HERE/calls" && echo inactive || echo "$STATE" ;;
-    *ExecMainStatus*) echo "$STATUS" ;;
     *StatusText*) echo "this machine takes 2.0 s for a look" ;;
 esac
 """
 
 
 @pytest.mark.parametrize(
-    ("load", "state", "status", "ended", "told", "restarts"),
+    ("load", "state", "ended", "told", "restarts"),
     [
-        ("loaded", "active", "0", 0, "", True),
-        ("loaded", "activating", "0", NOT_YET, "takes 2.0 s for a look", False),
-        ("loaded", "failed", "78", 1, "nothing can stand in", False),
-        ("loaded", "failed", "2", 0, "", True),
-        ("not-found", "inactive", "0", 0, "", True),
+        ("loaded", "active", 0, "", True),
+        ("loaded", "activating", NOT_YET, "takes 2.0 s for a look", False),
+        ("loaded", "failed", 1, "nothing can stand in", False),
+        ("not-found", "inactive", 0, "", True),
     ],
-    ids=["ready", "busy", "broken", "an older release", "no unit"],
+    ids=["ready", "busy", "broken", "no unit"],
 )
 def test_an_agent_restarts_only_when_another_process_can_stand_in(
-    load: str, state: str, status: str, ended: int, told: str, restarts: bool, tmp_path: Path
+    load: str, state: str, ended: int, told: str, restarts: bool, tmp_path: Path
 ) -> None:
     (tmp_path / "systemctl").write_text(UNITS)
     (tmp_path / "systemctl").chmod(0o755)
@@ -295,7 +293,7 @@ def test_an_agent_restarts_only_when_another_process_can_stand_in(
         text=True,
         env={
             **{"PATH": f"{tmp_path}:{os.environ['PATH']}", "HERE": str(tmp_path)},
-            **{"LOAD": load, "STATE": state, "STATUS": status},
+            **{"LOAD": load, "STATE": state},
         },
     )
     assert ran.returncode == ended
