@@ -13,6 +13,7 @@ import structlog
 
 from flightmode.decide.recovery.plan_completion import (
     describe_dropped,
+    describe_end,
     describe_unknown,
     is_end_new,
     is_silence_new,
@@ -23,7 +24,6 @@ from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
 from flightmode.model.cluster.cluster_state import StandbyCompletion
-from flightmode.model.cluster.old_sentences import WOULD_LOSE, describe_end
 from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.wal.longest_history import Base, LongestHistory, Piece
 from flightmode.model.wal.lsn import Lsn
@@ -111,7 +111,7 @@ class CompletionJob:
         must_show = self.order.stops_at_any_loss or is_silence_new(plan.unknown, self.order)
         must_show = must_show or (bool(dropped) and is_end_new(plan.end, self.order))
         if (dropped and not self.order.drops_commits) or ((dropped or unknown) and must_show):
-            lost = [f"{WOULD_LOSE}: {'; '.join(dropped)}"] if dropped else []
+            lost = [f"It would lose commits: {'; '.join(dropped)}"] if dropped else []
             causes = "; ".join(dict.fromkeys(self._causes)) or "no data and unbroken WAL that it can get lead there"
             why = [f"The cause: {causes}"] if plan.left_out else []
             text = ". ".join([describe_end(plan.end), *lost, *why, *unknown])

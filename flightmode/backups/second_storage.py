@@ -53,7 +53,6 @@ from flightmode.model.backups.backup_archive import (
 from flightmode.model.backups.second_storage import SECOND_DUTY, SecondStorageReport
 from flightmode.model.backups.stanza import Ancestry
 from flightmode.model.backups.stored_files import ExtendedFiles
-from flightmode.model.cluster.old_sentences import COPY_STOPPED
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.model.wal.timeline import TimelineHistory
@@ -325,7 +324,7 @@ class SecondHistoryDuty:
         try:
             await self._expire_and_copy(copy_pass, is_first_failing=is_first_failing)
         except (FlightmodeError, OSError) as failure:
-            progress.problem = f"{COPY_STOPPED}: {failure}"
+            progress.problem = f"the copy from the first storage has stopped: {failure}"
             self._pause_s = _RETRY_S * 2 ** min(self._consecutive_failures, 4)
             self._consecutive_failures += 1
             raise

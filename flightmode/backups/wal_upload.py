@@ -200,7 +200,7 @@ class WalUploader:
         abandoned_gaps: tuple[ArchiveGap, ...] = ()
         if own_lineage is None and reported_lineage is None and (report is not None or catalog.recorded is None):
             # An older release, which kept no lineage, may have written this archive.
-            catalog = await self._mark_legacy_gaps_lost(catalog, upload_round)
+            catalog = await self._mark_gaps_before_lineage_lost(catalog, upload_round)
             lineage = catalog.lineage
             abandoned_gaps = () if report is None else report.gaps
         if drop_future_times(catalog.recorded, upload_round.wall_s) != catalog.recorded:
@@ -277,7 +277,7 @@ class WalUploader:
         copied_files = dict.fromkeys(copied_names, StoredFile(upload_round.wall_s))
         return replace(catalog, files=ExtendedFiles(catalog.files, copied_files))
 
-    async def _mark_legacy_gaps_lost(self, catalog: BackupCatalog, upload_round: UploadRound) -> BackupCatalog:
+    async def _mark_gaps_before_lineage_lost(self, catalog: BackupCatalog, upload_round: UploadRound) -> BackupCatalog:
         """Count the segments that an older release left out as lost, which raises no alarm.
 
         That release did not record what it had stored, so nothing shows that they have disappeared.

@@ -17,7 +17,6 @@ from flightmode.daemon.factories import postgres_config
 from flightmode.daemon.restores.restore_factories import build_restore_into
 from flightmode.daemon.startup.drop_libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, RequestOpen
-from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
@@ -60,7 +59,7 @@ async def rehearse_upgrade(cluster_dir: ClusterDir, node: str, major: int) -> di
     return {
         "took_s": took_s,
         "database_bytes": restored.backup.database_bytes,
-        "warnings": [LEFT * each.is_left + each.text for each in warnings],
+        "warnings": [f"left to you: {warning.text}" if warning.is_left else warning.text for warning in warnings],
         "left": [each.text for each in warnings if each.is_left],
     }
 

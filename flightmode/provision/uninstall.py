@@ -79,6 +79,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
     ours += [KEPT_COMMANDS]
     ours += [PROXY_RUN_DIR] if wanted.proxy_user == PROXY_USER else []
     ours += [APT, NEEDRESTART, UPDATE_CONDITION, UPDATE_TIMER, LEFT_BEHIND, STALE, *RENAMES_FILES]
+    # 0.3.0 and ce759504 wrote a watchdog.conf there.
     ours += [f"{UNITS}/{name}.d" for name in (FENCE, AGENT)]
     ours += [f"{cache.STATE_DIR}/{cache.SENTINEL_CONF}"] if cache.SENTINEL in units else []
     for runner in (NODE_RUNNER, ENTRY_RUNNER):

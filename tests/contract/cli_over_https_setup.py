@@ -48,6 +48,7 @@ class Nodes:
         self.faces = {name: Face(view(name)) for name in NODES}
         self.answers: dict[RequestKind, tuple[bool, str]] = {}
         self.preview: LossPreview | None = None
+        self.case = ""
         self.asked: list[ClusterRequest] = []
         self._sockets = {name: bind("127.0.0.1", 0) for name in NODES}
         self._write_files()
@@ -122,7 +123,9 @@ class Nodes:
         ok, why = self.answers[request.kind]
         if ok and request.kind in (RequestKind.SWITCHOVER, RequestKind.FAILOVER):
             self.let_lead(request.node or "fra")
-        outcome = RequestOutcome(request.id, request.kind, request.node, ok, why, WALL_S, preview=self.preview)
+        outcome = RequestOutcome(
+            request.id, request.kind, request.node, ok, why, WALL_S, case=self.case, preview=self.preview
+        )
         event = keys.request_outcome("main", request.kind, request.node)
         await own.commit((), (Delete(key), Put(event, codec.dump(outcome))))
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.errors.base import LossPreview
+from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.operations.failover import choose_best_candidate
@@ -115,6 +115,7 @@ def test_a_person_sees_a_loss_before_the_node_may_go_on(
 ) -> None:
     gone(nodes)
     nodes.answers[RequestKind.FAILOVER] = (False, f"fra was not promoted. FM617: {found}")
+    nodes.case = ErrorCase.LOSES_COMMITS if "lose" in found else ErrorCase.COPY_SILENT
     monkeypatch.setattr("sys.stdin", io.StringIO("main\nmain\n"))
     words = " ".join(shell("failover", "--accept-data-loss", *options).err.split())
     assert [each.stop_at_any_loss for each in nodes.asked] == careful

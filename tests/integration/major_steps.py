@@ -3,7 +3,6 @@
 from dataclasses import replace
 from pathlib import Path
 
-from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
@@ -11,6 +10,9 @@ from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.postgres_server import FLAVOURS, Node
+
+LEFT = "left to you: "
+"""Marks the warnings about work that a rehearsal leaves to the owner."""
 
 
 def programs(major: int) -> Path:

@@ -5,12 +5,11 @@ import re
 import pytest
 
 from flightmode.errors import UpgradeBlocked
-from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.postgres.major_upgrade import compatibility_probes, rebuild_text_search_indexes
 from flightmode.postgres.major_upgrade.probe_verdict import compare_probe_results
 from flightmode.postgres.system.run_program import run_as_postgres
 from tests.integration.major_answers_setup import STREETS, ask, open_shop
-from tests.integration.major_steps import of, rehearse
+from tests.integration.major_steps import LEFT, of, rehearse
 from tests.integration.postgres_server import Machine, need
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]

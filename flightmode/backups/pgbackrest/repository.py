@@ -451,7 +451,7 @@ class EndedStanza(PgBackRest):
 
 
 def _prepare_lock_dir(config: ArchiveConfig) -> None:
-    """Create the directory of pgBackRest's locks, and delete the files in which older releases kept the secrets.
+    """Create the directory of pgBackRest's locks.
 
     Root follows no symbolic link here, because PostgreSQL's user could use one to become owner of any directory.
     """
@@ -461,9 +461,6 @@ def _prepare_lock_dir(config: ArchiveConfig) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if os.geteuid() == 0:
             os.chown(directory, config.uid, config.gid, follow_symlinks=False)
-    for directory in (config.home, config.home.with_suffix(".refill")):
-        if not directory.is_symlink():
-            (directory / "pgbackrest.conf").unlink(missing_ok=True)
 
 
 def _file_sha1(path: Path) -> str:

@@ -36,7 +36,6 @@ from flightmode.model.backups.backup_archive import (
 )
 from flightmode.model.backups.second_storage import BackupsAnswer
 from flightmode.model.backups.stanza import Ancestry
-from flightmode.model.cluster.old_sentences import says_second_takes_wal
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.wal.lsn import NOWHERE
 
@@ -311,4 +310,4 @@ def is_working_second_storage(answer: BackupsAnswer, place: str) -> bool:
     second = answer.get("second") or {}
     if second.get("place") != place or answer["wall_s"] - second["heard_wall_s"] > _LATE_S:
         return False
-    return says_second_takes_wal(second["problem"], second.get("takes_wal"))
+    return second["problem"] is None or bool(second.get("takes_wal"))

@@ -6,7 +6,6 @@ from dataclasses import replace
 from flightmode.decide.recovery.foreign_storages import list_unknown_timelines
 from flightmode.model.backups.witness_wal import StandbyWal
 from flightmode.model.cluster.action import CompleteStandby
-from flightmode.model.cluster.old_sentences import describe_end, name_silent_copy
 from flightmode.model.wal.copy_survey import THIS_NODE, CopySurvey
 from flightmode.model.wal.longest_history import (
     Base,
@@ -84,16 +83,26 @@ def describe_dropped(pieces: Iterable[Piece]) -> tuple[str, ...]:
     return tuple(f"{x.copy} has WAL up to {x.end}, which is {x.end - x.begin:,} bytes after {x.begin}" for x in pieces)
 
 
+def describe_end(end: Lsn) -> str:
+    """Say how far the plan of a forced failover leads.  A `named_loss` quotes these words."""
+    return f"this node can get the WAL up to {end}"
+
+
+def _name_silent_copy(name: str) -> str:
+    """Return the words with which a refusal names a silent copy.  A `named_loss` quotes them."""
+    return f"It is unknown what {name} has"
+
+
 def describe_unknown(copies: Iterable[SilentCopy]) -> tuple[str, ...]:
     """Name each copy that did not answer."""
-    return tuple(f"{name_silent_copy(each.name)}: {' '.join(each.why.split()).rstrip('.')}" for each in copies)
+    return tuple(f"{_name_silent_copy(each.name)}: {' '.join(each.why.split()).rstrip('.')}" for each in copies)
 
 
 def is_silence_new(copies: Iterable[SilentCopy], order: CompleteStandby) -> bool:
     """Whether a person has accepted a loss that does not name one of these copies."""
     if order.preview is not None:
         return not order.preview.covers_silence({each.name for each in copies})
-    return order.named_loss is not None and any(name_silent_copy(each.name) not in order.named_loss for each in copies)
+    return order.named_loss is not None and any(_name_silent_copy(each.name) not in order.named_loss for each in copies)
 
 
 def is_end_new(end: Lsn, order: CompleteStandby) -> bool:

@@ -1,23 +1,18 @@
-"""Reads facts from the sentences of older versions, whose records lack the fields for them.
+"""Reads facts from stored records that have only a sentence for them, as releases before 0.3.0 wrote them.
 
-Never change these patterns.  An older node reads our sentences by them too, and drops the fields
-when it rewrites a record.  So the sentences must keep these words while such a node can be upgraded.
+These are the terms in etcd, the history, the archived decisions and the alert book.  Never change the patterns.
 """
 
 import re
 from typing import Final
 
 from flightmode.model.cluster.term_cause import TermCause, TermKind
-from flightmode.model.wal.lsn import Lsn
 
 FORCED: Final = " accepted a loss of data"
 LONGEST: Final = " has the longest history"
 DISK_FULL: Final = "whose disk is full"
 WAITED_LONGER: Final = "; they waited longer than usual, because "
-COPY_STOPPED: Final = "the copy from the first storage has stopped"
-LEFT: Final = "left to you: "
 ACTION_FAILED: Final = ": failed"
-WOULD_LOSE: Final = "It would lose commits"
 
 _TERM_KINDS: Final = (
     (FORCED, TermKind.FORCED),
@@ -61,21 +56,6 @@ def parse_service_level(customers: str) -> str:
     return _SERVICE_LEVELS.get(customers, "unknown")
 
 
-def says_commits_would_be_lost(refusal: str) -> bool:
-    """Whether a forced failover was refused because a reachable copy has more."""
-    return WOULD_LOSE in refusal
-
-
-def describe_end(end: Lsn) -> str:
-    """Say how far the plan of a forced failover leads."""
-    return f"this node can get the WAL up to {end}"
-
-
-def name_silent_copy(name: str) -> str:
-    """Return the words with which the refusal of a forced failover names a silent copy."""
-    return f"It is unknown what {name} has"
-
-
 def parse_failed_action(did: tuple[str, ...]) -> str:
     """Return the first action that a decision's event calls failed, or an empty string."""
     return next((each.removesuffix(ACTION_FAILED) for each in did if each.endswith(ACTION_FAILED)), "")
@@ -84,13 +64,3 @@ def parse_failed_action(did: tuple[str, ...]) -> str:
 def list_failed_actions(did: list[str], recorded: list[str] | None) -> list[str]:
     """Return the failed actions of a decision in /why.  `recorded` is its key `failed`."""
     return [each for each in did if ": FAILED: " in each] if recorded is None else recorded
-
-
-def says_second_takes_wal(problem: str | None, recorded: bool | None) -> bool:
-    """Whether the second storage works in spite of its `problem`.  `recorded` is its key `takes_wal`."""
-    return problem is None or (problem.startswith(COPY_STOPPED) if recorded is None else recorded)
-
-
-def list_left_work(warnings: list[str], recorded: list[str] | None) -> list[str]:
-    """Return what an upgrade's rehearsal leaves to the owner.  `recorded` is its key `left`."""
-    return [each.removeprefix(LEFT) for each in warnings if each.startswith(LEFT)] if recorded is None else recorded

@@ -18,8 +18,7 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestUnknown,
 )
-from flightmode.errors.base import ErrorCase, LossPreview
-from flightmode.model.cluster.old_sentences import says_commits_would_be_lost
+from flightmode.errors.base import LossPreview
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.local.node_addresses import NodeContacts
@@ -95,9 +94,8 @@ async def submit_and_wait(
         text = f"the request{whose} was not carried out within {request.wait_s:.0f} s; it stays open "
         raise RequestUnfinished(f"{text}until it expires{followed.last_activity}")
     if not outcome["ok"]:
-        why, case = str(outcome["why"]), outcome.get("case")
-        if case is None:
-            case = ErrorCase.LOSES_COMMITS if says_commits_would_be_lost(why) else ""
+        why = str(outcome["why"])
+        case = outcome.get("case") or ""
         shown = outcome.get("preview")
         raise RequestRefused(
             why, case=case, preview=LossPreview(shown["end"], tuple(shown["silent"])) if shown else None

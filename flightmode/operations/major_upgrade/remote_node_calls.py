@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import MajorRehearsalFailed, RequestWrong
-from flightmode.model.cluster.old_sentences import list_left_work
 from flightmode.model.hosts.host_process_releases import release_python_argv
 from flightmode.model.postgres.major_upgrade import PATH, MajorUpgradeRecord, UpgradePhase
 from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle
@@ -141,9 +140,9 @@ class MajorUpgradeNodes:
             name = next(each for each in remotes if each != primary)
             self.report(f"rehearsing on {name}, with a copy from the backups")
             said = await self._run_trial_on_node(remotes[name], "rehearse", name, major)
-        for warning in (warnings := said.get("warnings", [])):
+        for warning in said.get("warnings", []):
             self.report(Caution(warning))
-        left = tuple(list_left_work(warnings, said.get("left")))
+        left = tuple(said.get("left", ()))
         return said["database_bytes"], said["took_s"], left
 
     async def request_upgrade(self, major: int, within_s: float) -> str:

@@ -21,11 +21,8 @@ async def test_a_job_keeps_the_case_of_its_error() -> None:
     assert jobs.results[0].error_case == ErrorCase.LOSES_COMMITS
 
 
-@pytest.mark.parametrize(("why", "case"), [("no", ErrorCase.LOSES_COMMITS), ("It would lose commits", None)])
-async def test_a_refusal_has_it_also_from_an_older_node(
-    monkeypatch: pytest.MonkeyPatch, why: str, case: str | None
-) -> None:
-    outcome = RequestOutcome("r1", RequestKind.FAILOVER, "fra", False, why, 0.0, case=case)
+async def test_a_refusal_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    outcome = RequestOutcome("r1", RequestKind.FAILOVER, "fra", False, "no", 0.0, case=ErrorCase.LOSES_COMMITS)
     answer = Mock(body=build_outcome_body(Mock(request_id="r1", open=False, outcome=outcome)).model_dump())
     monkeypatch.setattr(requests, "_fetch_outcome", AsyncMock(return_value=answer.body))
     with pytest.raises(RequestRefused) as refusal:

@@ -24,7 +24,6 @@ from flightmode.errors import (
     RequestWrong,
     WrongAnswer,
 )
-from flightmode.model.cluster.old_sentences import LEFT
 from flightmode.model.monitoring.status import Status
 from flightmode.model.postgres.major_upgrade import SWAPPED, MajorUpgradeRecord, UpgradePhase
 from flightmode.operations.clients.api import NodeResponse
@@ -335,13 +334,10 @@ def test_the_plan_warns_of_an_archive_command_of_the_user(
     assert ("archive_command of your own" in capsys.readouterr().err) is archives
 
 
-@pytest.mark.parametrize(
-    "told", [{"warnings": ["it rebuilds words", f"{LEFT}compute [b]it again"]}, {"left": ["compute [b]it again"]}]
-)
 def test_a_doubt_of_the_rehearsal_ends_each_run_with_3_until_its_list_is_deleted(
-    told: dict[str, Any], world: World, capsys: pytest.CaptureFixture[str]
+    world: World, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    world.fails["warnings"] = told
+    world.fails["warnings"] = {"left": ["compute [b]it again"]}
     for _ in range(2):
         with pytest.raises(typer.Exit) as ended:
             types(world, json=True)

@@ -60,15 +60,13 @@ async def _generate_locales(cluster_dir: ClusterDir, recipes: Mapping[str, Seque
 
 
 async def _send_request(cluster_dir: ClusterDir, request: ImportRequest, report: Report) -> dict[str, Any]:
-    # A node with an older release refuses keys that it does not know.
-    words = {key: each for key, each in asdict(request).items() if each not in ((), [])}
     async with connect_to_primary(cluster_dir) as host:
         argv = ["-P", "-m", _WORKER, f"{ETC}/flightmode.toml", host.name]
         process = await host.start_command(f"exec {RELEASE_PYTHON} {shlex.join(argv)}")
         try:
             with suppress(BrokenPipeError):
                 # A worker that could not start has ended already, and its output says why.
-                process.stdin.write(json.dumps(words).encode() + b"\n")
+                process.stdin.write(json.dumps(asdict(request)).encode() + b"\n")
             return await _read_result(process, host.name, report)
         except asyncio.CancelledError:
             with suppress(OSError, ImportFailed, HostUnreachable):

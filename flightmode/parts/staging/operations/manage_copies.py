@@ -263,9 +263,6 @@ async def _run_over_ssh(
     try:
         told = json.loads(ran.err.splitlines()[-1])["error"]
     except ValueError, LookupError, TypeError:
-        if "No such option" in ran.err:
-            text = f"{name} runs an older release, which can't check the copy for real data"
-            raise HostRefused(text, hint="flightmode upgrade") from None
         raise HostRefused(f"{name}: {ran.err.strip()[-1000:]}") from None
     raise error_from_code(told["code"], f"{name}: {told['message']}", told["hint"])
 

@@ -303,8 +303,6 @@ def remove_copy(room: Path) -> None:
         chown_and_empty_directory.empty_as_owner(home)
     if home.exists():
         home.rmdir()
-    # Version 0.1.0 kept the copy directly in `room`.
-    chown_and_empty_directory.stop_server(room)
     shutil.rmtree(room)
 
 

@@ -233,21 +233,15 @@ async def test_a_damaged_page_stops_no_restore_and_no_expiry(
     assert found == ["n", "n", ""]
 
 
-def test_old_keys_are_deleted_and_a_link_gives_nothing_away(
-    config: ArchiveConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_link_gives_nothing_away(config: ArchiveConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = replace(config, home=tmp_path / "backup")
-    old = [tmp_path / name / "pgbackrest.conf" for name in ("backup", "backup.refill")]
-    for path in old:
-        path.parent.mkdir(exist_ok=True)
-        path.write_text("marker")
+    config.home.mkdir(exist_ok=True)
     (config.home / "lock").symlink_to(tmp_path)
     given = list[Path]()
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(os, "chown", lambda path, *_, **__: given.append(path))
     _prepare_lock_dir(config)
     assert given == [config.home]
-    assert not any(path.exists() for path in old)
 
 
 def test_pgbackrest_keeps_the_group_that_opens_named_files(

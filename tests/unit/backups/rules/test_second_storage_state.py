@@ -15,7 +15,6 @@ from flightmode.errors import RequestWrong
 from flightmode.health.backup_checks import check_rehearsals, check_second_storage
 from flightmode.health.preflight import show_finding
 from flightmode.health.reported_facts import ReportedFacts
-from flightmode.model.cluster.old_sentences import COPY_STOPPED
 from flightmode.operations.checks.storage_change import check_keys_exchanged
 from flightmode.provision.desired.desired_state import ETC, DesiredFile, Ownership
 from flightmode.provision.step import HostPlan, ProvisionStep
@@ -101,8 +100,6 @@ def test_a_swap_of_the_tables_without_the_key_files_is_refused(tmp_path: Path) -
 
 def test_the_key_files_are_only_judged_while_the_second_key_works() -> None:
     assert is_working_second_storage(answer(), "new")
-    assert is_working_second_storage(answer(problem=f"{COPY_STOPPED}: gone"), "new")
     assert not is_working_second_storage(answer(), "old")
-    assert not is_working_second_storage(answer(problem=f"access denied; {COPY_STOPPED}: gone"), "new")
     assert is_working_second_storage(answer(problem="any words", takes_wal=True), "new")
-    assert not is_working_second_storage(answer(problem=f"{COPY_STOPPED}: gone", takes_wal=False), "new")
+    assert not is_working_second_storage(answer(problem="access denied", takes_wal=False), "new")
