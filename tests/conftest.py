@@ -8,6 +8,7 @@ import socket
 import sys
 from collections.abc import Generator
 from contextlib import nullcontext
+from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -85,6 +86,20 @@ def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
     """Keep a command in a unit test from calling the made-up addresses in its flightmode.toml."""
     if file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
         monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
+
+
+@pytest.fixture(autouse=True)
+def no_release_probes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a command in a unit test from asking made-up addresses for their release.  `only_loopback` misses `ssh`."""
+    if not file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
+        return
+    check = import_module("flightmode.operations.checks.supported_release")
+    read_state = check._read_upgrade_state
+
+    async def read_locally(cluster_dir: Any, name: str) -> Any:
+        return await read_state(cluster_dir, name) if cluster_dir.host_of(name).startswith("127.") else None
+
+    monkeypatch.setattr(check, "_read_upgrade_state", read_locally)
 
 
 @pytest.fixture(autouse=True)
