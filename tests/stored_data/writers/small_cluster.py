@@ -1,16 +1,13 @@
-"""What the writers of backups and WAL share: a cluster with one database, and batches of 200 rows."""
+"""What the writers of backups and WAL share: a small cluster, and batches of 200 rows."""
 
 import json
 import subprocess
 
-import psycopg
-
 
 async def shrink(primary):
-    """Drop the templates, which are two thirds of a backup."""
-    await primary.sql("UPDATE pg_database SET datistemplate = false")
-    for (name,) in await primary.sql("SELECT datname FROM pg_database WHERE datname <> 'postgres'"):
-        await primary.sql(psycopg.sql.SQL("DROP DATABASE {}").format(psycopg.sql.Identifier(name)))
+    """Drop template0, which is a third of a backup."""
+    await primary.sql("ALTER DATABASE template0 IS_TEMPLATE false")
+    await primary.sql("DROP DATABASE template0")
 
 
 async def write_batch(primary, batch):
