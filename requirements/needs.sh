@@ -47,9 +47,7 @@ install_packages() { # install_packages PACKAGE…
 
 # ------------------------------------------------------------------ what verbs need
 
-PYTHON_VERSION=$(<"$ROOT/.python-version")
-
-venv_fits() { [ -x "$VENV/bin/python$PYTHON_VERSION" ] && [ -x "$VENV/bin/pip" ]; }
+venv_fits() { [ -x "$VENV/bin/python$(<"$ROOT/.python-version")" ] && [ -x "$VENV/bin/pip" ]; }
 
 # missing_* print the Debian packages that a need lacks, one a line.
 missing_python() { [ -e /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates; }
@@ -176,14 +174,15 @@ need_unpacked() { # need_unpacked PACKAGE [LIBRARY…]
 need_venv() {
     if venv_fits; then return; fi
     need python
-    local python
+    local python version
+    version=$(<"$ROOT/.python-version")
     # The real path, because tests run it as other users, who can't follow a link through a home directory.
     local print_path='import ensurepip, os, sys; print(os.path.realpath(sys.executable))'
-    if ! python=$(cd "$ROOT" && as_owner "python$PYTHON_VERSION" -c "$print_path" 2>/dev/null); then
-        command -v micromamba >/dev/null || die "this needs python$PYTHON_VERSION on the PATH, with its venv module" \
-            "uv python install $PYTHON_VERSION; or install micromamba, and ./dev gets it from conda-forge"
-        need_conda "python=$PYTHON_VERSION"
-        python=/var/cache/flightmode-programs/python-$PYTHON_VERSION/bin/python3
+    if ! python=$(cd "$ROOT" && as_owner "python$version" -c "$print_path" 2>/dev/null); then
+        command -v micromamba >/dev/null || die "this needs python$version on the PATH, with its venv module" \
+            "uv python install $version; or install micromamba, and ./dev gets it from conda-forge"
+        need_conda "python=$version"
+        python=/var/cache/flightmode-programs/python-$version/bin/python3
     fi
     step "make the virtual environment .venv with $python" "rm -rf .venv and try again" \
         as_owner "$python" -m venv --clear "$VENV"
