@@ -124,7 +124,8 @@ def check_file_access(facts: HealthFacts) -> Iterator[Finding]:
             f"on {member.name}, the user {files.user} can't read or write {names}: "
             "such a file can make a rewind, a new copy or a backup fail"
         )
-        remedy = sh(t"chown -R {files.user}: {files.roots} && chmod -R u+rwX {files.roots}")
+        owner = f"{files.user}:"
+        remedy = sh(t"chown -R {owner} {files.roots} && chmod -R u+rwX {files.roots}")
         yield lacks.FilesInaccessible.build_finding(text, member.name, remedy)
 
 

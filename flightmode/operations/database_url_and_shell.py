@@ -6,13 +6,14 @@ from contextlib import asynccontextmanager
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.config.derived.derive_entry_site import entry_machines
-from flightmode.errors import NodeUnreachable, RequestWrong, shell_quote
+from flightmode.errors import NodeUnreachable, RequestWrong
 from flightmode.operations.checks.cluster_health import fetch_status
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.psql import open_psql_shell
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.provision.credentials.app_login_passwords import build_database_url
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 
 
 def default_database(config: Config, otherwise: str | None = None) -> str:
@@ -31,7 +32,7 @@ def default_database(config: Config, otherwise: str | None = None) -> str:
 
 def database_url(cluster_dir: ClusterDir, machine: str | None, database: str, *, socket: bool) -> str:
     """Return the URL of a database on that machine.  Raises RequestWrong if it could not work."""
-    config, edit = cluster_dir.config, f"sensible-editor {shell_quote(cluster_dir.path)}"
+    config, edit = cluster_dir.config, sh(t"sensible-editor {cluster_dir.path}")
     proxies = sorted({*config.provision.apps, *entry_machines(config), *app_machines(config)})
     if machine is not None and cluster_dir.select_machines([machine]) and machine not in proxies:
         others = f"choose from: {', '.join(proxies)}" if proxies else "add [provision.apps] or [app]"
@@ -71,6 +72,6 @@ async def connect_to_primary(cluster_dir: ClusterDir) -> AsyncIterator[SshHost]:
 async def _find_primary(cluster_dir: ClusterDir) -> str:
     status = await fetch_status(cluster_dir)
     if status.writes is None:
-        hint = f"flightmode status --config {shell_quote(cluster_dir.path)}"
+        hint = sh(t"flightmode status --config {cluster_dir.path}")
         raise NodeUnreachable(f"there is no primary now: {status.route}", hint=hint)
     return status.writes

@@ -12,7 +12,7 @@ from typing import Any, Final
 from flightmode.config import Config, parse_config
 from flightmode.config.schema import NodeSettings
 from flightmode.config.text.reference_docs import render_sample_config
-from flightmode.errors import ConfigError, ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist, shell_quote
+from flightmode.errors import ConfigError, ConfigInvalid, DirectoryUnwritable, FilesAlreadyExist
 from flightmode.hooks import load_hooks
 from flightmode.model.cluster.member import OPERATOR, NodeKind
 from flightmode.model.cluster.signing_keys import ORDER_KEY
@@ -38,6 +38,7 @@ from flightmode.provision.credentials.distribute_node_secrets import (
 )
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.remote.ssh import SshLogin
+from flightmode.shell_template import sh
 
 _TOML: Final = "flightmode.toml"
 ADVISED_POSTGRES: Final = 18
@@ -226,7 +227,7 @@ def _save_adopted_files(directory: Path, found: Mapping[str, Any]) -> None:
 def _check_initial_config(path: Path, text: str, given: Mapping[str, Any]) -> tuple[Config, list[str]]:
     """Parse the text of a new flightmode.toml.  Also returns the missing edits."""
     if path.exists():
-        raise FilesAlreadyExist(f"{path} already exists", hint=f"flightmode check --config {shell_quote(path)}")
+        raise FilesAlreadyExist(f"{path} already exists", hint=sh(t"flightmode check --config {path}"))
     edits = []
     try:
         config = parse_config(text)
@@ -250,7 +251,7 @@ def _convert_os_errors(directory: Path) -> Iterator[None]:
     except OSError as wrong:
         there = next(each for each in directory.absolute().parents if os.path.exists(each))
         text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
-        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(there)}") from None
+        raise DirectoryUnwritable(text, hint=sh(t"ls -ld {there}")) from None
 
 
 def _issue_certificates(directory: Path, config: Config, *, renew: bool) -> None:

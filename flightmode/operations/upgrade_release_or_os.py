@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 
-from flightmode.errors import shell_quote
 from flightmode.operations.checks.node_identity import check_no_node_moved
 from flightmode.operations.checks.verify_running_releases import read_running_releases, verify_release
 from flightmode.operations.checks.wait_for_proxy_reports import wait_for_proxies
@@ -23,6 +22,7 @@ from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import NOTHING_NEW, build_release
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 _ROUNDS = 4
 """Rounds per machine: the packages, then restarts or a reboot,
@@ -91,7 +91,7 @@ def prepare_os_upgrade(
         last.update({host.name: age for host, age in found})
         return [apt_upgrade.plan_os_upgrade(cluster_dir.config, host, age) for host, age in found]
 
-    again = f"flightmode upgrade --system --config {shell_quote(cluster_dir.path)}"
+    again = sh(t"flightmode upgrade --system --config {cluster_dir.path}")
     rolling = RollingUpdate(
         cluster_dir, planner, NOTHING_NEW, wait_s=wait_s, report=report, rounds=_ROUNDS, drains_as=again
     )

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import shlex
 from typing import Any
 
 from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
@@ -14,6 +13,7 @@ from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.release.wheels import build_release
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost, SshLogin
+from flightmode.shell_template import sh
 
 _TAIL = 1200
 
@@ -40,11 +40,11 @@ async def inspect_remote_postgres(host: str, data_dir: str, login: SshLogin, say
         bring = ProvisionStep(f"install {release.name}", release=True)
         plan = HostPlan(host, (), (bring,), role=HostRole.DATABASE)
         await run_plans([plan], {host: link}, release, say)
-        done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
+        done = await link.run(sh(t"{PROGRAM} adoptable {data_dir} --json"))
         told = json.loads(done.out) if done.status == 0 else {}
         variables = told.get("environment_file")
         # Fetch them separately: they may contain keys, and the JSON is also shown on screen.
-        text = (await link.run(f"cat {shlex.quote(variables)}")).out if variables else ""
+        text = (await link.run(sh(t"cat {variables}"))).out if variables else ""
     finally:
         await link.close()
     if done.status == 0:

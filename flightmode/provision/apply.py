@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from shlex import quote
 
 from flightmode.changes_made import note_change
 from flightmode.config import Config
@@ -50,6 +49,7 @@ from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.step import RUN_AGAIN
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 LOOK_WITHIN_S = 120.0
 STEP_WITHIN_S = 900.0
@@ -316,14 +316,14 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
 
 def render_quiet_rename(target: str, digest: str, stamp: str = "") -> str:
     """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
-    path, draft = quote(target), quote(locate_draft(target))
-    move = render_durable_move(draft, path)
+    draft = locate_draft(target)
+    move = render_durable_move(sh(t"{draft}"), sh(t"{target}"))
     if stamp:
         # Before, because the run may be cut off.  After, because a service may have started in between.
-        move = f"touch {quote(stamp)} && {move} && touch {quote(stamp)}"
-    return f"""[ "$(sha256sum < {path})" = '{digest}  -' ] ||
+        move = sh(t"touch {stamp} && {move:raw} && touch {stamp}")
+    return sh(t"""[ "$(sha256sum < {target})" = {f"{digest}  -"} ] ||
     {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
-touch -r {path} {draft} && {move}"""
+touch -r {target} {draft} && {move:raw}""")
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:

@@ -16,6 +16,7 @@ from flightmode.errors.base import ErrorCase
 from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.program_files import render_program
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 
 _NAME: Final = re.compile(r"wal(\.of-[0-9T]+)?/[0-9]{10}/(header\.json|[0-9A-F]{16}\.pieces)")
 _PATIENCE_S: Final = 30.0
@@ -40,8 +41,8 @@ async def carry_witness_store(
     The stores that were moved aside come too, so a repeated run finds the same WAL.  Raises
     WitnessWalUnavailable, and then keeps the copy of an earlier run.  Also raises HostUnreachable.
     """
-    kept, draft = quote(str(carried_dir)), quote(f"{carried_dir}.unfinished")
-    made = await primary.run(f"rm -rf {draft} && mkdir {draft} && df --output=avail -B1 {draft} | tail -n 1")
+    draft = f"{carried_dir}.unfinished"
+    made = await primary.run(sh(t"rm -rf {draft} && mkdir {draft} && df --output=avail -B1 {draft} | tail -n 1"))
     if made.status != 0 or not made.out.strip().isdigit():
         raise WitnessWalUnavailable(f"{primary.name} can't take it: {made.err.strip()}")
     try:
@@ -51,11 +52,12 @@ async def carry_witness_store(
             raise WitnessWalUnavailable("it has none", case=ErrorCase.NO_WAL)
         if not files or (needs_all and not is_whole):
             raise WitnessWalUnavailable(f"{primary.name} has no room for it")
-        moved = await primary.run(f"rm -rf {kept} && {render_durable_move(draft, kept, is_tree=True)}")
+        move = render_durable_move(sh(t"{draft}"), sh(t"{carried_dir}"), is_tree=True)
+        moved = await primary.run(sh(t"rm -rf {carried_dir} && {move:raw}"))
         if moved.status != 0:
             raise WitnessWalUnavailable(f"{primary.name} can't keep it: {moved.err.strip()}")
     finally:
-        await primary.run(f"rm -rf {draft}")
+        await primary.run(sh(t"rm -rf {draft}"))
     rest = "" if is_whole else f", but only the first {most_bytes / 1e6:.0f} MB: there is no room for more"
     return f"copied the WAL of {witness.name} to {primary.name}{rest}"
 
@@ -74,7 +76,7 @@ async def _stream_files(witness: SshHost, pack: str, primary: SshHost, draft: st
     """Return the number of the files that have arrived, and whether those are all."""
     sender = await witness.start_command(pack)
     try:
-        receiver = await primary.start_command(f"tar --no-same-owner -xmf - -C {draft}")
+        receiver = await primary.start_command(sh(t"tar --no-same-owner -xmf - -C {draft}"))
         try:
             async with asyncio.timeout(_PATIENCE_S) as limit:
                 files, is_whole = await _filter_archive(sender.stdout, receiver.stdin, most_bytes, limit)

@@ -11,7 +11,7 @@ from flightmode.backups.pgbackrest.status_page_bucket import read_access_key
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import CERTIFICATE_SECRET
 from flightmode.config.text.machine_logins import render_config_files
-from flightmode.errors import BundleMissing, CertificateInvalid, shell_quote
+from flightmode.errors import BundleMissing, CertificateInvalid
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.model.hosts.edited_host import advise_on_edited_host
@@ -50,6 +50,7 @@ from flightmode.provision.credentials.read_config_referenced_files import read_n
 from flightmode.provision.desired.client_authorities import list_client_ca_problems, read_client_cas
 from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.hooks import load_host_hooks
+from flightmode.shell_template import sh
 
 APP_SECRET = "app"
 _NO_DRAFTS = "[!.]*"
@@ -83,7 +84,7 @@ def _load_node_bundle(config: Config, toml: Path, name: str, named: Collection[s
     files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob(_NO_DRAFTS))}
     if not {"tls/ca.crt", "tls/node.crt", "tls/node.key"} <= files.keys():
         text = f"{mine}/tls must contain ca.crt, node.crt and node.key"
-        raise BundleMissing(text, hint=f"flightmode init {shell_quote(home)} --renew")
+        raise BundleMissing(text, hint=sh(t"flightmode init {home} --renew"))
     apps = app_certificates.read_apps_ca_certificates(home)
     if apps is not None:
         files[f"tls/{APPS}"] = apps
@@ -151,7 +152,7 @@ def _read_backup_secrets(config: Config, secrets: Path) -> dict[str, bytes]:
     for name in (*renewals, *all_secret_names(config.backup.kind), *second_secret_names(config.backup)):
         if not (secrets / name).exists():
             text = f"{secrets / name} is missing: the key for the backup storage"
-            raise BundleMissing(text, hint=f"sensible-editor {secrets / name}")
+            raise BundleMissing(text, hint=sh(t"sensible-editor {secrets / name}"))
         found[f"secrets/{name}"] = f"{read_private_text(secrets / name)}\n".encode()
     return found
 
@@ -175,7 +176,7 @@ def _read_alert_addresses(config: Config, secrets: Path) -> dict[str, bytes]:
         path = secrets / addresses_secret_name(person)
         if not path.exists():
             text = f"{path} is missing: it holds the alert addresses of {person}"
-            raise BundleMissing(text, hint=f"flightmode people add {person} --help")
+            raise BundleMissing(text, hint=sh(t"flightmode people add {person} --help"))
         found[f"secrets/{path.name}"] = f"{read_private_text(path)}\n".encode()
     for path in (secrets / HEARTBEAT_SECRET, secrets / ADMISSIONS):
         if path.exists():
@@ -230,7 +231,7 @@ def _check_cert_covers_host(standing: CertificateValidity, host: str, toml: Path
     """
     if str(ip_address(host)) not in standing.hosts:
         text = f"nodes/{name}/tls is not valid for {host}, the address of {name} in flightmode.toml"
-        hint = f"flightmode init {shell_quote(toml.parent)} --renew"
+        hint = sh(t"flightmode init {toml.parent} --renew")
         # Only a directory that has logged in to a machine can have a running cluster.
         if (toml.parent / "known_hosts").exists():
             text += f". {advise_on_edited_host(name, standing.addresses, host)}. "

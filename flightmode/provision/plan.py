@@ -3,7 +3,7 @@
 import os.path
 from collections.abc import Sequence
 from dataclasses import replace
-from shlex import join, quote
+from shlex import join
 
 from flightmode.backups.pgbackrest.settings import PROGRAM
 from flightmode.config import Config
@@ -73,6 +73,7 @@ from flightmode.provision.step import ProvisionStep as ProvisionStep
 from flightmode.provision.steps import user_separation
 from flightmode.provision.steps.plan_file_removals import list_removed_files, list_units_using_removed
 from flightmode.provision.steps.witness_wal_units import adapt_wal_units, list_wal_cautions, plan_wal_cleanup
+from flightmode.shell_template import sh
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
 FENCE_RESTART = "restart PostgreSQL under a new fence"
@@ -164,7 +165,7 @@ def _plan_data_dir_parent(wanted: DesiredHost, facts: HostFacts) -> list[Provisi
     if has_custom_data_dir(wanted) and facts.above_data is ParentDirState.ROOT_S and facts.serves is None:
         # Clones are made beside the data directory. The sticky bit protects other users' files.
         enter = symlink_safe_commands.render_enter_directory(above, user)
-        add = f"({enter}\nchgrp {quote(user)} . && chmod 1775 .)"
+        add = sh(t"({enter:raw}\nchgrp {user} . && chmod 1775 .)")
         return [ProvisionStep(f"let {user} create files in {above}", add)]
     if not has_custom_data_dir(wanted) or facts.above_data is not ParentDirState.BARE:
         return []
@@ -217,7 +218,7 @@ def _plan_users(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
     of_staging = STAGING.user if wanted.has_staging_site else ""
     of_parts += user_separation.list_users_to_add(wanted)
     return [
-        ProvisionStep(f"add the user {name}", f"getent passwd {quote(name)} >/dev/null || {make} {quote(name)}")
+        ProvisionStep(f"add the user {name}", sh(t"getent passwd {name} >/dev/null || {make:raw} {name}"))
         for name in (OWN_USER, wanted.staging_user, *of_parts, of_cache, of_staging)
         if name and name not in facts.users
     ]
@@ -396,8 +397,8 @@ def fence_restart_step(config: Config, wanted: DesiredHost) -> ProvisionStep:
     """Restart the fence. The step ends when PostgreSQL answers again."""
     port, user = config.nodes[wanted.name].postgres_port, config.postgres.user
     asked = ["runuser", "-u", user, "--", "psql", "-h", wanted.socket_dir, "-p", str(port)]
-    wait = f"until {join([*asked, '-qAtc', 'SELECT 1'])} >/dev/null 2>&1; do sleep 0.2; done"
-    command = f"systemctl restart {FENCE} && timeout 120 sh -c {quote(wait)}"
+    wait = sh(t"until {[*asked, '-qAtc', 'SELECT 1']} >/dev/null 2>&1; do sleep 0.2; done")
+    command = sh(t"systemctl restart {FENCE} && timeout 120 sh -c {wait}")
     return ProvisionStep(FENCE_RESTART, command)
 
 

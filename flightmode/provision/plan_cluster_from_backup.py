@@ -1,6 +1,5 @@
 """Plans a new cluster that starts from a backup instead of an empty database."""
 
-import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
@@ -15,6 +14,7 @@ from flightmode.postgres.settings import STARTED
 from flightmode.provision.desired.desired_state import FENCE
 from flightmode.provision.desired.systemd_units import PROGRAM
 from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.shell_template import sh
 
 _TITLE: Final = "restore the database from the backup"
 
@@ -96,17 +96,16 @@ def restore_step(config: Config, name: str, backup: BackupStartPoint) -> Provisi
     words += [] if backup.at is None else ["--at", backup.at]
     words += [] if backup.backups_of is None else ["--backups-of", backup.backups_of]
     words += ["--drop-commits"] if backup.drop_commits else []
-    data, restored, started = (
-        shlex.quote(str(locations_of(config, name).data_dir / each)) for each in ("PG_VERSION", ANCESTRY_FILE, STARTED)
+    data_dir = locations_of(config, name).data_dir
+    is_other = (
+        t"[ -e {data_dir}/PG_VERSION ] && {{ [ ! -e {data_dir / ANCESTRY_FILE} ] || [ -e {data_dir / STARTED} ]; }}"
     )
-    is_other = f"[ -e {data} ] && {{ [ ! -e {restored} ] || [ -e {started} ]; }}"
-    kept = f"echo 'a database already exists on {name}, and is kept: nothing was restored'"
-    command = f"if {is_other}; then {kept}; else {shlex.join(words)}; fi"
+    kept = f"a database already exists on {name}, and is kept: nothing was restored"
+    command = sh(t"if {is_other}; then echo {kept}; else {words}; fi")
     # The operator's command wraps these lines.
     command = f"export FLIGHTMODE_WRAP=0; {command}"
     if backup.zone is not None:
-        zone = shlex.quote(backup.zone)
-        command = f"[ ! -f /usr/share/zoneinfo/{zone} ] || export TZ={zone}; {command}"
+        command = sh(t"[ ! -f /usr/share/zoneinfo/{backup.zone} ] || export TZ={backup.zone}; {command:raw}")
     return ProvisionStep(_TITLE, command, tells=True, lasts=True)
 
 

@@ -5,6 +5,7 @@ Anything that may be a copy of data is kept, including directories that were set
 nobody would expire it any more.
 """
 
+import shlex
 from collections.abc import Collection
 from shlex import quote
 
@@ -48,6 +49,7 @@ from flightmode.provision.packages.block_automatic_restarts import APT, NEEDREST
 from flightmode.provision.packages.proxy_library_steps import render_library_removal
 from flightmode.provision.plan import HostPlan, ProvisionStep
 from flightmode.provision.steps.proxy_socket_dir import AT_BOOT
+from flightmode.shell_template import sh
 
 DELETION = "remove Flightmode's programs and settings"
 KEPT = "what is kept"
@@ -96,7 +98,7 @@ def plan_uninstall(wanted: DesiredHost, found: Collection[str] = ()) -> HostPlan
         *([ProvisionStep("move the data aside", move_data_aside_command(data_dir, user))] if data_dir else []),
         ProvisionStep(
             DELETION,
-            render_library_removal(wanted) + f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
+            render_library_removal(wanted) + sh(t"rm -rf {ours} {OF_OLD:raw} && systemctl daemon-reload"),
         ),
         ProvisionStep(KEPT, kept + (_CACHE_KEPT if cache.SERVER in units else ""), tells=True),
     ]
@@ -143,7 +145,7 @@ def stop_units_command(units: tuple[str, ...]) -> str:
 
     A missing unit counts as stopped, because a host may be only half set up.
     """
-    return render_program(__file__, "stop_units.sh", units=" ".join(map(quote, units)))
+    return render_program(__file__, "stop_units.sh", units=shlex.join(units))
 
 
 def move_data_aside_command(data_dir: str, user: str) -> str:
@@ -151,14 +153,13 @@ def move_data_aside_command(data_dir: str, user: str) -> str:
 
     It skips the directory of a Debian server that came back after a failed adoption.
     """
-    data = quote(data_dir)
     rename = f"""kept=$data.of-$(date +%Y%m%dT%H%M%S)
 {render_durable_move('"$data"', '"$kept"')} &&
     {{ [ ! -e "$data.unfinished" ] || {render_durable_move('"$data.unfinished"', '"$kept.unfinished"')}; }}"""
     return render_program(
         __file__,
         "move_data_aside.sh",
-        data=data,
+        data=quote(data_dir),
         define_probe_functions=render_probe_functions(user),
         rename_data=render_in_data_parent(data_dir, user, rename),
     )
@@ -166,12 +167,11 @@ def move_data_aside_command(data_dir: str, user: str) -> str:
 
 def clean_up_leftovers_command(data_dir: str) -> str:
     """A shell command that deletes journal, log and record, and prints the rest.  Repeatable."""
-    state, data = quote(STATE), quote(data_dir)
     script = render_program(
         __file__,
         "clean_up_leftovers.sh",
-        state=state,
-        data_dirs=f"{data} {data}.*" if data_dir else "",
-        reserve=f"{data}.reserve" if data_dir else "",
+        state=STATE,
+        data_dirs=sh(t"{data_dir} {data_dir}.*") if data_dir else "",
+        reserve=sh(t"{data_dir}.reserve") if data_dir else "",
     )
     return f"{script}\n"

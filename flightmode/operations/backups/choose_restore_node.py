@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from flightmode.errors import FlightmodeError, HostUnreachable, NodeUnreachable, RequestWrong, shell_quote
+from flightmode.errors import FlightmodeError, HostUnreachable, NodeUnreachable, RequestWrong
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_freshest_status
 from flightmode.operations.clients.machine_login import ssh_login_of
@@ -16,6 +16,7 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.remote.detached_command import CommandSlot, DetachedCommand
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 
 _WITHOUT_PRIMARY: Final = "`flightmode restore` without --table and --in-place needs no primary."
 
@@ -111,7 +112,7 @@ async def survey_nodes(cluster_dir: ClusterDir, named: str | None, directory: st
             stack.push_async_callback(host.close)
             locations = cluster_dir.node_locations(name)
             rooms = (locations.restored_dir, locations.restoring_dir)
-            copy = await host.run(" || ".join(f"test -e {shell_quote(room)}" for room in rooms))
+            copy = await host.run(" || ".join(sh(t"test -e {room}") for room in rooms))
             slot = CommandSlot(host, directory)
             state = await slot.inspect()
         except FlightmodeError as failure:

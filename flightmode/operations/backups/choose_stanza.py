@@ -20,11 +20,12 @@ from flightmode.backups.rules.stanzas import (
     stanza_at_time,
     stanzas_ended_by_upgrade,
 )
-from flightmode.errors import ArchiveTaken, BeforeUpgrade, ConfigError, RequestWrong, shell_quote
+from flightmode.errors import ArchiveTaken, BeforeUpgrade, ConfigError, RequestWrong
 from flightmode.model.backups.stanza import Ancestry, StoredCluster
 from flightmode.operations.backups.parse_time import format_utc, local_zone
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.postgres.datadir.system_identifier import read_system_identifier
+from flightmode.shell_template import sh
 
 OpenSuccessors = Callable[[float], Awaitable[list[list[BackupArchive]]]]
 """Opens, in each storage, the stanzas that were made from a stanza after a moment.  It omits this node's own."""
@@ -133,7 +134,7 @@ class StanzaChooser:
         identifier = await self._agree_on_identifier(stanza, found)
         if not is_named and not can_be_ancestor(ancestry, stanza, newest, identifier):
             text = f"{OTHER_CLUSTER}: by its clock, {stanza} was installed again after this cluster had left it"
-            raise ArchiveTaken(f"{text}. If that clock was wrong, add: --backups-of {shell_quote(stanza)}")
+            raise ArchiveTaken(f"{text}. If that clock was wrong, add: {sh(t'--backups-of {stanza}')}")
         return identifier
 
     async def _agree_on_identifier(self, stanza: str, found: Mapping[StorageRole, str]) -> str | None:
@@ -162,7 +163,7 @@ class StanzaChooser:
         stanza = self.named or stanza_at_time(own, wall_s)
         if stanza == own[-1].stanza == stanza_at_time(own, wall_s):
             return
-        options = f"--backups-of {shell_quote(stanza)} --at {format_utc(wall_s)}"
+        options = sh(t"--backups-of {stanza} --at {format_utc(wall_s)}")
         if (upgrade := stanzas_ended_by_upgrade(own).get(stanza)) is not None:
             text = (
                 f"--in-place can't go back before the upgrade to PostgreSQL {upgrade.new_major}. "

@@ -16,6 +16,7 @@ from flightmode.operations.backups.why_backup_not_started import (
 )
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
+from flightmode.shell_template import sh
 
 if TYPE_CHECKING:
     from flightmode.operations.local.cluster_dir import ClusterDir
@@ -39,7 +40,7 @@ def require_backups_configured(cluster_dir: ClusterDir) -> None:
     """Raise NoBackups if flightmode.toml configures no backups."""
     if cluster_dir.config.backup.kind is None:
         text = f"{cluster_dir.path} does not say where to store backups: set kind in [backup]"
-        raise NoBackups(text, hint=f"sensible-editor {cluster_dir.path}")
+        raise NoBackups(text, hint=sh(t"sensible-editor {cluster_dir.path}"))
 
 
 async def fetch_backups(cluster: ClusterClient) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from typing import Final
 from flightmode.backups.pgbackrest.ancestry import ANCESTRY_FILE, dump_ancestry, read_ancestry
 from flightmode.backups.rules.stanzas import new_cluster_ancestry
 from flightmode.backups.rules.time_parsing import format_full_time
-from flightmode.errors import BeforeUpgrade, DataDirNotEmpty, StoreError, shell_quote
+from flightmode.errors import BeforeUpgrade, DataDirNotEmpty, StoreError
 from flightmode.model.backups.stanza import Ancestry, ClusterOrigin
 from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.operations.backups.choose_stanza import StanzaChooser
@@ -25,6 +25,7 @@ from flightmode.operations.backups.skip_later_ids import repair_unlogged_sequenc
 from flightmode.postgres.datadir.system_identifier import change_system_identifier
 from flightmode.postgres.settings import STARTED, PostgresConfig
 from flightmode.postgres.system import durable_file_operations
+from flightmode.shell_template import sh
 from flightmode.store import codec, keys
 from flightmode.store.port import Store
 
@@ -161,5 +162,5 @@ def _find_earlier_restore(choosing: StanzaChooser, wall_s: float | None) -> Rest
             f"{format_full_time(birth.restored_wall_s, local_zone())}. To keep that data, run `flightmode "
             f"provision` without --from-backup. To restore again, first delete {data_dir}"
         )
-        raise DataDirNotEmpty(text, hint=f"ls {shell_quote(data_dir)}")
+        raise DataDirNotEmpty(text, hint=sh(t"ls {data_dir}"))
     return RestoredDatabase(source, birth.stanza, birth.restored_wall_s)

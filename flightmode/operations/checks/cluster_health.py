@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 
-from flightmode.errors import FlightmodeError, RecordUnreadable, RequestUnfinished, shell_quote
+from flightmode.errors import FlightmodeError, RecordUnreadable, RequestUnfinished
 from flightmode.health.external_service_checks import ServiceUnproved
 from flightmode.health.finding_codes import EtcdVoteMissing, ProxyCutOff, SettingsDiffer, Unseen
 from flightmode.model.monitoring.status import Status
@@ -24,6 +24,7 @@ from flightmode.provision.service_probes.service_health_scripts import (
     render_entry_check,
     render_service_check,
 )
+from flightmode.shell_template import sh
 from flightmode.store.etcd_members import EtcdHealth
 
 QUIET_S = 2.0
@@ -252,4 +253,4 @@ async def _poll_until_no_problems(
         if not lacking:
             return
     text = f"the cluster is not healthy after {wait_s:.0f} s: {'; '.join(lacking)}"
-    raise RequestUnfinished(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+    raise RequestUnfinished(text, hint=sh(t"flightmode status --config {cluster_dir.path}"))

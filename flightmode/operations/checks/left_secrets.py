@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from flightmode.errors import shell_quote
 from flightmode.health.finding import Finding, doubt
 from flightmode.operations.local.unfinished_node_replacements import list_left_secrets_records
+from flightmode.shell_template import sh
 
 
 def judge_left_secrets(toml: Path) -> Iterator[Finding]:
@@ -15,4 +15,4 @@ def judge_left_secrets(toml: Path) -> Iterator[Finding]:
             f"the old disk of {record.stem} has secrets that still work: renew them. "
             f"If that disk was erased, or never had them, delete {record}"
         )
-        yield doubt(text, f"flightmode secrets renew --config {shell_quote(toml)}")
+        yield doubt(text, sh(t"flightmode secrets renew --config {toml}"))

@@ -5,12 +5,11 @@ Two machines with one name could both act as the primary of a term.  So only
 """
 
 import asyncio
-import shlex
 import time
 from collections.abc import Collection, Mapping, Sequence
 from ipaddress import ip_address
 
-from flightmode.errors import FlightmodeError, HostUnfit, RequestWrong, shell_quote
+from flightmode.errors import FlightmodeError, HostUnfit, RequestWrong
 from flightmode.model.hosts.edited_host import advise_on_edited_host
 from flightmode.operations.clients.ssh import tunnel_to_etcd
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -22,6 +21,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
     nodes_without_member,
 )
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember
 
 _ASK_WITHIN_S = 20.0
@@ -61,7 +61,7 @@ async def check_no_node_moved(cluster_dir: ClusterDir, lost: Collection[str] = (
             f"etcd runs without {' and '.join(gone)}: nothing was changed. A removed member of "
             "etcd can't start again: replace each of these nodes"
         )
-        hint = f"flightmode node replace {gone[0]} --config {shell_quote(cluster_dir.path)}"
+        hint = sh(t"flightmode node replace {gone[0]} --config {cluster_dir.path}")
         raise RequestWrong(text, hint=hint)
     return known
 
@@ -118,7 +118,7 @@ async def check_etcd_data_present(
                 "machine was reinstalled, or its disk was wiped. It can't start as the old member: "
                 "replace the node"
             )
-            hint = f"flightmode node replace {name} --config {shlex.quote(str(cluster_dir.path))}"
+            hint = sh(t"flightmode node replace {name} --config {cluster_dir.path}")
             raise HostUnfit(text, hint=hint)
 
 

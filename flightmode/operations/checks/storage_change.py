@@ -7,13 +7,14 @@ from flightmode.backups.pgbackrest.settings import SECOND_FILES, all_secret_name
 from flightmode.backups.rules.second_storage import check_storage_change, is_working_second_storage
 from flightmode.config.backup import BackupStorageKind
 from flightmode.config.derived.backup_places import name_storage
-from flightmode.errors import FlightmodeError, RequestWrong, shell_quote
+from flightmode.errors import FlightmodeError, RequestWrong
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.provision.desired.desired_state import TOML
 from flightmode.provision.step import HostPlan
+from flightmode.shell_template import sh
 
 
 async def check_new_storage(cluster_dir: ClusterDir, plans: Sequence[HostPlan], report: Report) -> None:
@@ -51,4 +52,4 @@ def check_keys_exchanged(secrets: Path, kind: BackupStorageKind, plans: Sequence
                 f"[backup] now names the second storage, but {first} is still the old storage's. Nothing was "
                 f"changed. Exchange that file with {second.name}, and run the command again"
             )
-            raise RequestWrong(text, hint=f"ls -l {shell_quote(secrets)}")
+            raise RequestWrong(text, hint=sh(t"ls -l {secrets}"))

@@ -3,11 +3,12 @@
 import asyncio
 from collections.abc import Sequence
 
-from flightmode.errors import FlightmodeError, PasswordChangeOpen, shell_quote
+from flightmode.errors import FlightmodeError, PasswordChangeOpen
 from flightmode.health.finding import Finding, Level
 from flightmode.health.finding_codes import Unseen
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_from_node
+from flightmode.shell_template import sh
 
 
 async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) -> list[Finding]:
@@ -29,6 +30,6 @@ async def fetch_password_findings(cluster: ClusterClient, nodes: Sequence[str]) 
         verb = "change" if any(each.get(role) == "change" for each in told) else "finish"
         then = "Finish it when every client has the new one" if verb == "finish" else "Continue it"
         what = f"The proxies accept two passwords of {role}: its change is not finished. {then}."
-        remedy = f"flightmode passwords {verb} {shell_quote(role)}"
+        remedy = sh(t"flightmode passwords {verb} {role}")
         found.append(Finding(PasswordChangeOpen.code, Level.WARNING, what, remedy))
     return [*found, *unseen]

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 
-from flightmode.errors import StepFailed, shell_quote
+from flightmode.errors import StepFailed
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -16,6 +16,7 @@ from flightmode.provision.facts.probe_process_releases import (
     render_process_probe,
 )
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 SETTLES_S = 15.0
 """How long a process may take to start, and a replaced proxy to exit."""
@@ -53,7 +54,7 @@ async def verify_release(
     async with connect_to_hosts(cluster_dir, hosts) as remotes:
         found = await asyncio.gather(*(wait_for_installed_release(remotes[h.name], h, spared) for h in hosts))
     running = {host.name: each for host, each in zip(hosts, found, strict=True)}
-    upgrade = f"flightmode upgrade --config {shell_quote(cluster_dir.path)}"
+    upgrade = sh(t"flightmode upgrade --config {cluster_dir.path}")
     for text in list_release_warnings(running, release, spared, upgrade):
         report(Caution(text))
     wrong = [

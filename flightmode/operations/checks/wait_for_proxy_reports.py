@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from flightmode.errors import FlightmodeError, shell_quote
+from flightmode.errors import FlightmodeError
 from flightmode.health.finding_codes import CustomersUnseen, ProxySilent
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_statuses
@@ -11,6 +11,7 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.polling import Poll
+from flightmode.shell_template import sh
 
 _WITHIN_S: Final = 45.0
 """A proxy reports every five seconds."""
@@ -36,7 +37,7 @@ async def wait_for_proxies(cluster_dir: ClusterDir, names: Collection[str], wait
         if not missed:
             return
     for text in missed:
-        report(Caution(f"{text}. Next: flightmode status --config {shell_quote(cluster_dir.path)}"))
+        report(Caution(f"{text}. Next: {sh(t'flightmode status --config {cluster_dir.path}')}"))
 
 
 def describe_missing_proxies(statuses: Iterable[Status], apps: Collection[str]) -> list[str]:

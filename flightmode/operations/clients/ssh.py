@@ -5,13 +5,14 @@ import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, shell_quote
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.submit_and_await_request import operator_tls_context
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
+from flightmode.shell_template import sh
 from flightmode.store.etcd import EtcdStore
 
 _ETCD_DEADLINE_S = 5.0
@@ -48,7 +49,7 @@ def _host_key_changed_error(cluster_dir: ClusterDir, name: str, found: HostKeyCh
         f"{found.message}. If its machine was reinstalled, replace the node. If there is no "
         f"cluster yet, forget the key: `{found.hint_text}`"
     )
-    return HostKeyChanged(text, hint=f"flightmode node replace {name} --config {shell_quote(cluster_dir.path)}")
+    return HostKeyChanged(text, hint=sh(t"flightmode node replace {name} --config {cluster_dir.path}"))
 
 
 @asynccontextmanager

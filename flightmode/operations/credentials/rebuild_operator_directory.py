@@ -10,7 +10,7 @@ from pathlib import Path
 
 from flightmode.config.derived.derive_entry_site import CERTIFICATE_SECRET
 from flightmode.config.text.machine_logins import update_machines
-from flightmode.errors import CertificateInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong, shell_quote
+from flightmode.errors import CertificateInvalid, DirectoryUnwritable, FilesAlreadyExist, RequestWrong
 from flightmode.hooks import load_all_hooks
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE
@@ -35,6 +35,7 @@ from flightmode.pki.private_files import APPS, CLIENTS, make_private_directory, 
 from flightmode.provision.credentials.distribute_node_secrets import copy_secrets_to_node_dir
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.desired.systemd_units import PROXY_HOME
+from flightmode.shell_template import sh
 
 _TOML = "flightmode.toml"
 
@@ -51,7 +52,7 @@ def rebuild_cluster_dir(cluster_dir: ClusterDir, node: str, directory: Path) -> 
         raise RequestWrong(text, hint="flightmode regain --help")
     if os.path.exists(directory / _TOML):
         text = f"{directory / _TOML} already exists"
-        raise FilesAlreadyExist(text, hint=f"flightmode check --config {shell_quote(directory / _TOML)}")
+        raise FilesAlreadyExist(text, hint=sh(t"flightmode check --config {directory / _TOML}"))
     places = cluster_dir.node_locations(node)
     check_certificate(places.tls_dir, "node")
     for name in SECRETS:
@@ -78,7 +79,7 @@ def rebuild_cluster_dir(cluster_dir: ClusterDir, node: str, directory: Path) -> 
             write_public(directory / "nodes" / name / _TOML, cluster_dir.path.read_bytes())
     except OSError as wrong:
         text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
-        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(directory.absolute().parent)}") from None
+        raise DirectoryUnwritable(text, hint=sh(t"ls -ld {directory.absolute().parent}")) from None
     return made
 
 
@@ -100,7 +101,7 @@ def _save_client_cas(tls_dir: Path, directory: Path) -> None:
         theirs = subtract_certificates(both.read_bytes(), (tls_dir / "ca.crt").read_bytes())
     except ValueError:
         text = f"{both} contains no readable certificates"
-        raise CertificateInvalid(text, hint=f"ls -l {shell_quote(both)}") from None
+        raise CertificateInvalid(text, hint=sh(t"ls -l {both}")) from None
     write_public(directory / CLIENTS, theirs)
 
 

@@ -1,7 +1,6 @@
 """Reissues every certificate, and installs them on a running cluster."""
 
 import asyncio
-import shlex
 import ssl
 import time
 from collections.abc import Collection
@@ -9,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from flightmode.changes_made import note_change
-from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError, RequestWrong, shell_quote
+from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError, RequestWrong
 from flightmode.hooks import load_hooks
 from flightmode.model.cluster.member import OPERATOR
 from flightmode.model.hosts.api_and_ssh_address import NodeContact
@@ -30,6 +29,7 @@ from flightmode.pki.revocation import issue_node_certificate
 from flightmode.process import durable_write
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.credentials.distribute_node_secrets import refuse_copy_conflicts
+from flightmode.shell_template import sh
 
 _SHOWS_WITHIN_S: Final = 3.0
 
@@ -120,7 +120,7 @@ async def _trust_ca_without_lost(
             "--without only works in a directory made by `flightmode regain`, while the lost "
             f"authority is still trusted. Replace {lost[0]} first, then renew the certificates"
         )
-        hint = f"flightmode node replace {lost[0]} --config {shell_quote(cluster_dir.path)}"
+        hint = sh(t"flightmode node replace {lost[0]} --config {cluster_dir.path}")
         raise RequestWrong(text, hint=hint)
     steps = await roll_out_both_cas(cluster_dir, access, lost=lost, wait_s=wait_s, report=report)
     # Until now the operator has used a node's certificate.
@@ -145,7 +145,7 @@ async def _renew_at_once(cluster_dir: ClusterDir, access: ClusterAccess, *, wait
         await access.provision(cluster_dir, [*nodes, *apps], extra={}, wait_s=wait_s, report=report)
     except FlightmodeError as failure:
         if failure.hint_text == failure.hint:
-            failure.hint_text = f"{RENEWAL} --config {shlex.quote(str(cluster_dir.path))}"
+            failure.hint_text = sh(t"{RENEWAL:raw} --config {cluster_dir.path}")
         raise
 
 

@@ -18,7 +18,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.config.rules.database_owner_rules import app_login_roles, database_owner, password_file_name
-from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong, shell_quote
+from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong
 from flightmode.hooks import load_all_hooks, load_hooks
 from flightmode.model.app import cache
 from flightmode.model.app.app_role import APP
@@ -62,6 +62,7 @@ from flightmode.provision.desired.desired_state import ETCD, DesiredHost
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.step import AppWork
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 _KEYS: Final = (API_TOKEN, HEARTBEAT_KEY, staging_site.SECRET, cache.SECRET)
 _DISTRUST: Final = "distrust"
@@ -140,11 +141,11 @@ class SecretRenewal:
         require_nothing_pending(cluster_dir, (old_ca_path(cluster_dir.path),))
         if lacking := list_health_problems(await self.access.fetch_status(cluster_dir)):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
-            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+            raise RequestWrong(text, hint=sh(t"flightmode status --config {cluster_dir.path}"))
         for role in app_login_roles(cluster_dir.config):
             if read_old_and_new_password(self.cluster_dir.home / "secrets", password_file_name(role)) is not None:
                 text = f"the change of the password of {role} is not finished. Finish it first"
-                hint = f"flightmode passwords finish {role} --config {shell_quote(cluster_dir.path)}"
+                hint = sh(t"flightmode passwords finish {role} --config {cluster_dir.path}")
                 raise PasswordChangeOpen(text, hint=hint)
         # The new CA also voids the certificates that this directory does not know.
         hosts = [replace(load_desired_host(cluster_dir, name), issued=None) for name in cluster_dir.machines]
@@ -297,7 +298,7 @@ class SecretRenewal:
             if not (problems := await refusals.find_problems()):
                 return
         text = "\n  ".join(("nothing shows yet that all old secrets are refused:", *problems))
-        hint = f"flightmode provision --config {shell_quote(self.cluster_dir.path)}"
+        hint = sh(t"flightmode provision --config {self.cluster_dir.path}")
         raise OldSecretWorks(f"{text}\nRun `provision`, and then this command again.", hint=hint)
 
     async def _roll_out_adapted_hosts(self, adapt: Callable[[DesiredHost], DesiredHost]) -> None:
@@ -330,7 +331,7 @@ class SecretRenewal:
         return has_passwords and not is_safe and _FORGET not in self.record.done
 
     def _renew_command(self, options: str = "") -> str:
-        return f"flightmode secrets renew{options} --config {shell_quote(self.cluster_dir.path)}"
+        return sh(t"flightmode secrets renew{options:raw} --config {self.cluster_dir.path}")
 
 
 def _skip_unit_restart(host: DesiredHost, unit: str, *endings: str) -> DesiredHost:

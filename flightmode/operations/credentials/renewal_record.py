@@ -5,12 +5,13 @@ import time
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from flightmode.errors import FileMissing, shell_quote
+from flightmode.errors import FileMissing
 from flightmode.pki import BEFORE
 from flightmode.pki.password_change_log import record_password_change
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import read_private_text, write_private
 from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD, find_secret
+from flightmode.shell_template import sh
 
 
 @dataclass(slots=True)
@@ -58,7 +59,7 @@ def load_record(home: Path) -> RenewalRecord | None:
         return RenewalRecord(**json.loads(read_private_text(path)))
     except ValueError, TypeError:
         text = f"{path} is damaged. Delete it, and the next renewal begins from the start"
-        raise FileMissing(text, hint=f"rm {shell_quote(path)}") from None
+        raise FileMissing(text, hint=sh(t"rm {path}")) from None
 
 
 def write_secret(home: Path, name: str, text: str) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
-from flightmode.errors import PasswordNotChanged, RequestWrong, shell_quote
+from flightmode.errors import PasswordNotChanged, RequestWrong
 from flightmode.model.app.app_role import APP
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems
@@ -38,6 +38,7 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.service_probes.service_health_scripts import login_test_command
 from flightmode.provision.service_probes.try_proxy_login import ACCEPTED, REFUSED
+from flightmode.shell_template import sh
 
 
 def check_changeable(config: Config, role: str, *, direct_clients_may_fail: bool) -> None:
@@ -57,7 +58,7 @@ def check_changeable(config: Config, role: str, *, direct_clients_may_fail: bool
     if config.postgres.hba and not direct_clients_may_fail:
         text = "postgres.hba admits clients that use no proxy. Their logins would fail until "
         text += "they have the new password"
-        raise RequestWrong(text, hint=f"flightmode passwords change {role} --direct-clients-fail")
+        raise RequestWrong(text, hint=sh(t"flightmode passwords change {role} --direct-clients-fail"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +83,7 @@ class PasswordChange:
             await self.check_both_accepted()
         else:
             text = "This continues an earlier change, and makes no further password. For another"
-            self.report(Caution(f"{text} one, run `flightmode passwords finish {self.role}` first."))
+            self.report(Caution(f"{text} one, run `{sh(t'flightmode passwords finish {self.role}')}` first."))
         await self._switch_to_new()
         await self.check_both_accepted()
 
@@ -153,7 +154,7 @@ class PasswordChange:
         status = await self.access.fetch_status(self.cluster_dir)
         if lacking := list_health_problems(status):
             text = f"the cluster is not healthy: {'; '.join(lacking)}"
-            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self.cluster_dir.path)}")
+            raise RequestWrong(text, hint=sh(t"flightmode status --config {self.cluster_dir.path}"))
         primary, role = str(status.writes), self.role
         async with self.access.connect_to_hosts(self.cluster_dir, [self._desired_host(primary)]) as remotes:
             server = SuperuserPsql(self.cluster_dir.config, primary, remotes[primary])
@@ -210,7 +211,7 @@ class PasswordChange:
 
     @property
     def _retry_command(self) -> str:
-        return f"flightmode passwords change {self.role} --config {shell_quote(self.cluster_dir.path)}"
+        return sh(t"flightmode passwords change {self.role} --config {self.cluster_dir.path}")
 
     @property
     def _secrets_dir(self) -> Path:

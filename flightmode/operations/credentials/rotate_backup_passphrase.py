@@ -1,14 +1,13 @@
 """Gives the backups a new passphrase.  `backups/new_passphrase.py` is the node's part."""
 
 import json
-import shlex
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from flightmode.backups.pgbackrest.ancestry import ancestry_up_to_passphrase, load_ancestry
 from flightmode.backups.pgbackrest.settings import PASSPHRASE, RENEWALS
-from flightmode.errors import StepFailed, shell_quote
+from flightmode.errors import StepFailed
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.model.text.printable import escape_unprintable
@@ -20,6 +19,7 @@ from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.pki import read_private_text, read_secret
 from flightmode.provision.apply import plan_all_hosts
 from flightmode.provision.desired.desired_state import TOML
+from flightmode.shell_template import sh
 
 WORKER: Final = "flightmode.daemon.passphrase_worker"
 _BACKUP_S: Final = 48 * 3600.0
@@ -64,12 +64,12 @@ class PassphraseChange:
     async def _find_primary(self) -> str:
         primary = (await self.access.fetch_status(self.cluster_dir)).writes
         if primary is None:
-            hint = f"flightmode status --config {shell_quote(self.cluster_dir.path)}"
+            hint = sh(t"flightmode status --config {self.cluster_dir.path}")
             raise StepFailed("no node is the primary", hint=hint)
         return str(primary)
 
     async def _run_worker_on_node(self, node: str, **request: object) -> str:
-        command = f"{RELEASE_PYTHON} -I -m {shlex.join([WORKER, TOML, node])}"
+        command = sh(t"{RELEASE_PYTHON} -I -m {[WORKER, TOML, node]}")
         given = json.dumps({**request, "wait_s": self.wait_s}).encode()
         async with self.access.connect_to_hosts(
             self.cluster_dir, [load_desired_host(self.cluster_dir, node)]

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 
-from flightmode.errors import RequestWrong, StepFailed, shell_quote
+from flightmode.errors import RequestWrong, StepFailed
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest
@@ -27,6 +27,7 @@ from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE, PATH, refuse_outdated_files
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 
 async def renew_passwords(
@@ -72,7 +73,7 @@ async def renew_passwords(
 def _refuse_problems(cluster_dir: ClusterDir, lacking: tuple[str, ...]) -> None:
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
-        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode status --config {cluster_dir.path}"))
 
 
 def _build_password_files(host: DesiredHost, fresh: Mapping[str, str], changes: bytes) -> list[DesiredFile]:

@@ -6,8 +6,9 @@ from glob import glob
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed, shell_quote
+from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed
 from flightmode.model.text.text_file import decode_text_file
+from flightmode.shell_template import sh
 
 DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 
@@ -36,7 +37,7 @@ def choose_default_config() -> Path:
     found = list_nearby_configs()
     if found[1:]:
         text = f"there are several clusters here: {', '.join(map(str, found))}. Name one with --config"
-        raise ConfigMissing(text, hint=f"flightmode status --config {shell_quote(found[0])}")
+        raise ConfigMissing(text, hint=sh(t"flightmode status --config {found[0]}"))
     return found[0] if found else DEFAULT_CONFIG
 
 
@@ -66,7 +67,7 @@ def locate_operator_cert(given: Path | None, said: Path, toml: Path) -> tuple[Pa
     for directory in places:
         if os.path.isdir(directory) and not os.access(directory, os.X_OK, effective_ids=True):
             text = f"no permission to read the certificates in {directory}: run this as its owner"
-            raise FileMissing(text, hint=f"sudo flightmode status --config {shell_quote(toml)}")
+            raise FileMissing(text, hint=sh(t"sudo flightmode status --config {toml}"))
     return places[0], "client"
 
 
@@ -84,6 +85,6 @@ def read_config_text(path: Path) -> str:
         raise ConfigMissing(f"there is no {path}") from None
     except ValueError as wrong:
         text = f"{path} can't be read: {wrong}"
-        raise ConfigMissing(text, hint=f"sensible-editor {shell_quote(path)}") from None
+        raise ConfigMissing(text, hint=sh(t"sensible-editor {path}")) from None
     except OSError as wrong:
-        raise ConfigMissing(f"{path} can't be read: {wrong}", hint=f"ls -l {shell_quote(path)}") from None
+        raise ConfigMissing(f"{path} can't be read: {wrong}", hint=sh(t"ls -l {path}")) from None

@@ -6,10 +6,11 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FileMissing, FlightmodeError, shell_quote
+from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.model.hosts.api_and_ssh_address import TLS_DIRECTORY
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, read_config_text
 from flightmode.operations.local.gitignore import is_ignoring_secrets
+from flightmode.shell_template import sh
 
 _WITH_KEYS: Final = ("ca", "operator", "nodes", "tls")
 """The directories beside flightmode.toml that hold certificates, on the owner's computer or on a machine."""
@@ -33,7 +34,7 @@ def refuse_keyless_copy(toml: Path, *, other_way: str = "") -> None:
         "1. On the node, as root: flightmode regain cluster\n"
         "2. Copy all files of that directory into this one, and delete it on the node.\n"
         "3. Check the logins in its flightmode.toml, and add what the node lacked, such as app.secrets_file.\n"
-        f"4. Here: flightmode certs renew --config {shell_quote(toml)}"
+        f"4. Here: {sh(t'flightmode certs renew --config {toml}')}"
     )
     raise FileMissing(text, hint="flightmode regain --help")
 

@@ -1,6 +1,5 @@
 """Turns a machine as the user names it into the keys of its table, with the help of ~/.ssh/config."""
 
-import shlex
 import tomllib
 from collections.abc import Mapping
 from shutil import which
@@ -20,6 +19,7 @@ from flightmode.model.hosts.machine_login import (
 )
 from flightmode.model.text.pasted_values import clean_address, clean_settings
 from flightmode.remote.ssh_config import find_configured_user, list_addresses, resolve_destination
+from flightmode.shell_template import sh
 
 _FORMS = "HOST is like 203.0.113.5, ubuntu@203.0.113.5:2222, ubuntu@[2001:db8::5]:2222, or an alias of ~/.ssh/config"
 _NO_MACHINE = "0.0.0.0"
@@ -103,5 +103,5 @@ def _choose_address(alias: str, hostname: str) -> str:
     if len(best) != 1:
         has = f"the addresses {', '.join(best)}" if best else "no address on this computer"
         text = f"{alias} leads to {hostname}, which has {has}: put one IP address into its HostName in ~/.ssh/config"
-        raise RequestWrong(text, hint=f"ssh -G {shlex.quote(alias)}")
+        raise RequestWrong(text, hint=sh(t"ssh -G {alias}"))
     return best[0]

@@ -11,12 +11,13 @@ import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from flightmode.errors import RequestWrong, shell_quote
+from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.pki import BEFORE, write_private
 from flightmode.process import durable_write
 from flightmode.provision.credentials.secret_catalog import RENEWAL_RECORD
+from flightmode.shell_template import sh
 
 _ROOM = "leaving"
 
@@ -142,21 +143,22 @@ def require_nothing_pending(cluster_dir: ClusterDir, but: Sequence[Path] = ()) -
     names = ", ".join(each.stem for each in begun if each not in but)
     if names:
         text = f"the replacement of {names} was started but not finished"
-        raise RequestWrong(text, hint=f"flightmode node finish --config {shell_quote(cluster_dir.path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode node finish --config {cluster_dir.path}"))
     if old_ca_path(cluster_dir.path) in but or not old_ca_path(cluster_dir.path).exists():
         return
-    config, lost = f"--config {shell_quote(cluster_dir.path)}", read_skipped_nodes(cluster_dir.path)
+    config = t"--config {cluster_dir.path}"
+    lost = read_skipped_nodes(cluster_dir.path)
     if lost:
         text = (
             f"the lost authority is still trusted, because {lost[0]} was left out: replace it "
             "first. If its machine is back, run `flightmode certs renew`"
         )
-        raise RequestWrong(text, hint=f"flightmode node replace {lost[0]} {config}")
+        raise RequestWrong(text, hint=sh(t"flightmode node replace {lost[0]} {config}"))
     if (cluster_dir.home / RENEWAL_RECORD).exists():
         text = (
             "the renewal of the secrets was started but not finished. If a node is lost for good, first run "
             "`flightmode certs renew --without NAME`, and replace that node"
         )
-        raise RequestWrong(text, hint=f"flightmode secrets renew {config}")
+        raise RequestWrong(text, hint=sh(t"flightmode secrets renew {config}"))
     text = "the lost authority is still trusted: each machine needs a certificate from the new one"
-    raise RequestWrong(text, hint=f"flightmode certs renew {config}")
+    raise RequestWrong(text, hint=sh(t"flightmode certs renew {config}"))

@@ -10,7 +10,7 @@ from json import loads
 from pathlib import Path
 from typing import IO, Final
 
-from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, shell_quote
+from flightmode.errors import FileMissing, ProgramMissing, RequestWrong
 from flightmode.model.app import app_paths
 from flightmode.model.web.entry_controller_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -19,6 +19,7 @@ from flightmode.operations.logs.sources import NO_ACCESS_LOG, LogPeriod, LogSour
 from flightmode.process.drop_root_file_rights import find_directory_owner
 from flightmode.process.symlink_safe_path import OwnerPath
 from flightmode.provision.desired.systemd_units import PROGRAM
+from flightmode.shell_template import sh
 
 _DIRECTORIES: Final = {"app": app_paths.DIRECTORY, "entry": DIRECTORY, "access": DIRECTORY}
 
@@ -97,7 +98,7 @@ def tail(path: Path, period: LogPeriod) -> list[str]:
             lines = deque(file, maxlen=period.count)
             return [line.decode(errors="replace").rstrip("\n") for line in lines]
     except OSError as wrong:
-        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=f"ls -l {shell_quote(path)}") from None
+        raise FileMissing(f"{path} can't be read: {wrong.strerror}", hint=sh(t"ls -l {path}")) from None
 
 
 def tail_with_rotated(path: Path, period: LogPeriod) -> list[str]:

@@ -20,6 +20,7 @@ from flightmode.operations.logs import journal_grep, postgres_file
 from flightmode.operations.logs.probe_lines import build_shown_pattern
 from flightmode.provision.desired.desired_state import AGENT, ETCD, FENCE, PROXY, STEWARD, WAL_UNITS
 from flightmode.remote.system_python import module_source_argv
+from flightmode.shell_template import sh
 
 ACCESS_LOG: Final = f"{STATE_DIR}/{access_log.FILE}"
 NO_ACCESS_LOG: Final = (
@@ -145,10 +146,10 @@ def past_lines_command(config: Config, source: LogSource, machine: str, period: 
     # With both limits, Debian 12's journalctl would keep the first lines.
     limit = f"--since=@{max(1, int(period.since_s))}"
     limit = limit if period.count is None else f"--lines={period.count}"
-    anchor = f'printf "{ANCHOR.decode()}%s\\n" "$({join([*_JOURNAL, "--lines=1"])})"'
+    anchor = sh(t'printf "{ANCHOR.decode():raw}%s\\n" "$({_JOURNAL} --lines=1)"')
     if source.grep:
         command = _journalctl_command(source, limit, *(() if period.count is None else ("--reverse",)))
-        return f"{anchor}\nexec {join(module_source_argv(journal_grep))} {command}"
+        return sh(t"{anchor:raw}\nexec {module_source_argv(journal_grep)} {command:raw}")
     return f"{anchor}\nexec {_journalctl_command(source, limit)}"
 
 
@@ -175,9 +176,9 @@ def _log_file_command(config: Config, source: LogSource, node: str, asked: objec
     user = USER if is_access_log else config.postgres.user
     program = module_source_argv(postgres_file)
     words = ["runuser", "-u", user, "--", *program, path, json.dumps(asked)]
-    command = f"cd / && exec {join(words)}"
+    command = sh(t"cd / && exec {words}")
     if not is_access_log:
         return command
     # During a rotation, only the older file exists.
-    exists = f"{join(['test', '-e', path])} || {join(['test', '-e', f'{path}.1'])}"
-    return f"{exists} || {{ {join(['echo', NO_ACCESS_LOG])} >&2; exit 1; }}\n{command}"
+    exists = t"test -e {path} || test -e {path}.1"
+    return sh(t"{exists} || {{ echo {NO_ACCESS_LOG} >&2; exit 1; }}\n{command:raw}")

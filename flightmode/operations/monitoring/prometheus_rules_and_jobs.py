@@ -4,12 +4,13 @@ import json
 import os
 from pathlib import Path
 
-from flightmode.errors import DirectoryUnwritable, shell_quote
+from flightmode.errors import DirectoryUnwritable
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.metrics_token import METRICS_TOKEN, derive_metrics_token
 from flightmode.pki.passwords import HEARTBEAT_KEY, read_secret
 from flightmode.pki.private_files import write_private
+from flightmode.shell_template import sh
 
 
 def render_alert_rules() -> str:
@@ -27,7 +28,7 @@ def _save_metrics_token(cluster_dir: ClusterDir, tls_dir: Path) -> Path:
         write_private(path, f"{token}\n")
     except OSError as wrong:
         text = f"can't write {path}: {wrong.strerror}"
-        raise DirectoryUnwritable(text, hint=f"ls -ld {shell_quote(tls_dir)}") from None
+        raise DirectoryUnwritable(text, hint=sh(t"ls -ld {tls_dir}")) from None
     return path
 
 

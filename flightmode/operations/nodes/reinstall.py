@@ -19,7 +19,6 @@ from flightmode.errors import (
     HostUnfit,
     HostUnreachable,
     RequestWrong,
-    shell_quote,
 )
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.monitoring.status import Status
@@ -62,6 +61,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
 )
 from flightmode.remote.known_hosts import forget_host_key
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember
 
 _NONE = "none"
@@ -181,7 +181,7 @@ def replace_old_certificate(cluster_dir: ClusterDir, name: str) -> None:
 def report_lost_nodes(cluster_dir: ClusterDir, lost: Collection[str], report: Report) -> None:
     """Report the commands that replace the nodes that are still lost."""
     for name in sorted(lost):
-        next_ = f"flightmode node replace {name} --config {shell_quote(cluster_dir.path)}"
+        next_ = sh(t"flightmode node replace {name} --config {cluster_dir.path}")
         report(Caution(f"{name} is still lost. Once it has a new machine: {next_}"))
     report_remaining_commands(cluster_dir, report)
 
@@ -315,7 +315,7 @@ def check_quorum_without(status: Status, known: Sequence[EtcdMember], cluster_di
     if needed:
         text = f"no answer from {' and '.join(needed)}, and etcd can't lose {name} as well: "
         text += "start that machine first"
-        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode status --config {cluster_dir.path}"))
 
 
 def check_replaceable(status: Status, name: str, *, force: bool) -> None:

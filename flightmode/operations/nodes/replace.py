@@ -21,7 +21,6 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestWrong,
     StepFailed,
-    shell_quote,
 )
 from flightmode.hooks import load_all_hooks
 from flightmode.model.cluster.member import NodeKind
@@ -88,6 +87,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import (
 from flightmode.provision.step import list_cautions
 from flightmode.provision.uninstall import plan_uninstall
 from flightmode.remote.known_hosts import forget_host_key
+from flightmode.shell_template import sh
 from flightmode.store.etcd_members import EtcdMember
 
 _POLL_S = 0.2
@@ -271,7 +271,7 @@ class NodeReplacer:
                 told = told or moved.message
         text = f"the replacement of {stays} has started, but {self._path} is the file from before: "
         text += f"put back the file that the replacement wrote ({told})"
-        raise RequestWrong(text, hint=f"flightmode node finish --config {shell_quote(self._path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode node finish --config {self._path}"))
 
     async def _finish_replacement(self, cluster_dir: ClusterDir, gone: list[str]) -> None:
         old = self._config_with_outgoing(cluster_dir, gone)
@@ -353,7 +353,7 @@ class NodeReplacer:
         if status.writes is None or silent:
             told = f"; no answer from {', '.join(silent)}" if silent else ""
             text = f"the cluster is not healthy: {status.route}{told}"
-            raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(self._path)}")
+            raise RequestWrong(text, hint=sh(t"flightmode status --config {self._path}"))
         return status
 
     async def _hand_over_parts(self, old: ClusterDir, name: str) -> None:
@@ -395,7 +395,7 @@ class NodeReplacer:
                 f"{primary} can't be removed yet, because it is the primary and no node can take "
                 f"over: {refusal.message}. It stays until another node can take over"
             )
-            hint = f"flightmode node finish --config {shell_quote(self._path)}"
+            hint = sh(t"flightmode node finish --config {self._path}")
             raise RequestRefused(text, hint=hint) from None
 
     async def _push_config_to_machine(self, cluster_dir: ClusterDir, name: str, stayers: list[str]) -> None:
@@ -495,7 +495,7 @@ class NodeReplacer:
             except FlightmodeError as failure:
                 last = failure.message
         text = f"waited {self._wait_s:.0f} s for {what}: {last}"
-        raise RequestUnfinished(text, hint=f"flightmode node finish --config {shell_quote(self._path)}")
+        raise RequestUnfinished(text, hint=sh(t"flightmode node finish --config {self._path}"))
 
     def _report_progress(self, words: str) -> None:
         self._report(words)

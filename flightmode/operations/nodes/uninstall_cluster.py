@@ -8,7 +8,7 @@ from typing import Final
 
 from flightmode.config.app import Application
 from flightmode.config.entry import Entry
-from flightmode.errors import HostUnfit, HostUnreachable, shell_quote
+from flightmode.errors import HostUnfit, HostUnreachable
 from flightmode.model.app.app_paths import ROOT
 from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.model.web.entry_controller_settings import DIRECTORY
@@ -30,6 +30,7 @@ from flightmode.provision.plan import HostPlan
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.uninstall import KEPT, plan_uninstall
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 _AUTHORITY_THERE: Final = f"cat {AUTHORITY} 2>/dev/null || true"
 _PARTS_THERE: Final = f"ls -d {DIRECTORY} {ROOT} 2>/dev/null || true"
@@ -112,7 +113,7 @@ async def _check_hosts_trust_our_ca(
     ]
     if strange:
         text = "\n  ".join(("nothing was done:", *strange, _WHOSE))
-        hint = f"flightmode destroy --lost-directory --config {shell_quote(cluster_dir.path)}"
+        hint = sh(t"flightmode destroy --lost-directory --config {cluster_dir.path}")
         raise HostUnfit(text, hint=hint)
 
 
@@ -134,7 +135,7 @@ async def _connect_to_all_hosts(
             if not links:
                 # This machine's network or key is a likelier cause than the death of all hosts.
                 raise HostUnreachable(text, hint=f"ssh {cluster_dir.ssh_arguments(hosts[0].host)}")
-            left_out = " ".join(f"--without {name}" for name in (*without, *silent))
-            hint = f"flightmode destroy {left_out} --config {shell_quote(cluster_dir.path)}"
+            left_out = [word for name in (*without, *silent) for word in ("--without", name)]
+            hint = sh(t"flightmode destroy {left_out} --config {cluster_dir.path}")
             raise HostUnreachable(text, hint=hint)
         yield links

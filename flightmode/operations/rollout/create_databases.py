@@ -7,7 +7,7 @@ from functools import partial
 
 from flightmode.changes_made import note_change
 from flightmode.config.rules.database_owner_rules import app_login_roles, password_file_name
-from flightmode.errors import DatabaseNotMade, ExtensionMissing, HostUnreachable, shell_quote
+from flightmode.errors import DatabaseNotMade, ExtensionMissing, HostUnreachable
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.checks.cluster_health import list_health_problems, poll_for_primary, wait_until_stable
 from flightmode.operations.checks.flight_guard import require_no_flight
@@ -31,6 +31,7 @@ from flightmode.provision.databases.database_sql import AvailableExtension
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.shell_template import sh
 
 Servers = Mapping[str, SuperuserPsql]
 _ANY = "the primary"
@@ -165,7 +166,7 @@ def _plan_changes(
     config, home = cluster_dir.config, cluster_dir.home
     if missing := list_missing_extensions(config, found, after_rollout=after_rollout):
         text = "\n".join([*missing, "Every database node needs the files, or it can't take over."])
-        raise ExtensionMissing(text, hint=f"flightmode provision --config {shell_quote(cluster_dir.path)}")
+        raise ExtensionMissing(text, hint=sh(t"flightmode provision --config {cluster_dir.path}"))
     return plan_database_changes(
         config, found, {role: read_or_create_password(home, role) for role in app_login_roles(config)}
     )

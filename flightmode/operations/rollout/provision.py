@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 from flightmode.backups.pgbackrest.settings import PASSPHRASE
 from flightmode.config.backup import Backup
-from flightmode.errors import BundleMissing, shell_quote
+from flightmode.errors import BundleMissing
 from flightmode.health.backup_checks import judge_missing_backups
 from flightmode.hooks import load_all_hooks
 from flightmode.model.cluster.member import NodeKind
@@ -72,6 +72,7 @@ from flightmode.provision.rollout.reconcile_etcd_members import promote_learners
 from flightmode.provision.run_timing import split_time_by_phase
 from flightmode.provision.step import AppWork, list_cautions
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 Amend = Callable[[list[HostPlan]], list[HostPlan]]
 """Adds steps of its own to the hosts' plans."""
@@ -272,7 +273,7 @@ def _require_backup_passphrase(cluster_dir: ClusterDir) -> None:
     path = cluster_dir.home / "secrets" / PASSPHRASE
     if not path.exists():
         text = f"{path} is missing: restore it from the copy that you kept elsewhere"
-        raise BundleMissing(text, hint=f"ls -l {path.parent}")
+        raise BundleMissing(text, hint=sh(t"ls -l {path.parent}"))
 
 
 @asynccontextmanager
@@ -330,7 +331,7 @@ async def _connect_and_plan(
     if keep is not None:
         report(Caution(keep))
     for words in list_expiry_warnings(config, toml, names):
-        report(Caution(f"{words}: flightmode certs renew --config {shell_quote(cluster_dir.path)}"))
+        report(Caution(f"{words}: {sh(t'flightmode certs renew --config {cluster_dir.path}')}"))
     async with connect_to_hosts(cluster_dir, hosts) as remotes:
         report(f"checking {', '.join(names)} and building the Flightmode packages")
         release = await asyncio.to_thread(build_release)

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from flightmode.errors import BundleMissing, HostUnfit, StepFailed, shell_quote
+from flightmode.errors import BundleMissing, HostUnfit, StepFailed
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import record_left_secrets, warn_of_left_secrets
@@ -11,6 +11,7 @@ from flightmode.pki.revocation import revoke_app_certificates
 from flightmode.provision.desired.desired_state import AUTHORITY
 from flightmode.provision.plan import HostPlan
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 
 async def revoke_departed_apps(
@@ -59,7 +60,7 @@ async def refuse_blank_apps(cluster_dir: ClusterDir, remotes: Mapping[str, Remot
     for name in cluster_dir.config.provision.apps:
         if name in remotes and await is_blank_host(name, remotes[name]):
             text = f"{name} has no Flightmode yet. Take it out of flightmode.toml, and upgrade. "
-            hint = f"sensible-editor {shell_quote(cluster_dir.path)}"
+            hint = sh(t"sensible-editor {cluster_dir.path}")
             raise HostUnfit(f"{text}Then put it back, and run `flightmode provision`", hint=hint)
 
 

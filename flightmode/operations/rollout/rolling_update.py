@@ -1,7 +1,6 @@
 """Changes one machine at a time.  The cluster must be healthy before and after each."""
 
 import asyncio
-import shlex
 import time
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -17,7 +16,6 @@ from flightmode.errors import (
     RequestUnfinished,
     RequestWrong,
     StepFailed,
-    shell_quote,
 )
 from flightmode.health.finding_codes import ServerLibraryMissing
 from flightmode.hooks import load_all_hooks
@@ -49,6 +47,7 @@ from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.rollout import host_restart_order
 from flightmode.provision.step import list_cautions
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 SWITCHOVER_WITHIN_S = 60.0
 _POLL_S = 0.2
@@ -208,7 +207,7 @@ class RollingUpdate:
         services = tuple(name for name in host.units if name.endswith(".service") and name not in WAL_UNITS)
         units = " ".join(services)
         all_active = f"for unit in {units}; do systemctl is-active $unit; done"
-        command = f"timeout {self._wait_s:.0f} sh -c {shlex.quote(_render_wait_for_units(services))}"
+        command = sh(t"timeout {self._wait_s:.0f} sh -c {_render_wait_for_units(services)}")
         async with connect_to_hosts(self._cluster_dir, [host]) as remotes:
             link = remotes[host.name]
             if (await link.run(command, within_s=self._wait_s + _ASK_WITHIN_S)).status != 0:
@@ -299,7 +298,7 @@ async def find_primary(cluster_dir: ClusterDir, lost: Collection[str] = ()) -> s
     lacking = list_health_problems(status, lost)
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
-        raise RequestWrong(text, hint=f"flightmode status --config {shell_quote(cluster_dir.path)}")
+        raise RequestWrong(text, hint=sh(t"flightmode status --config {cluster_dir.path}"))
     return str(status.writes)
 
 

@@ -43,6 +43,7 @@ from flightmode.provision.uninstall import DELETION, KEPT, plan_uninstall
 from flightmode.remote.port import RemoteHost
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.system_python import module_source_argv
+from flightmode.shell_template import sh
 
 _NO_LOGIN: Final = (HostUnreachable, HostRefused, HostKeyChanged)
 _LOOK_S: Final = 30.0
@@ -133,7 +134,7 @@ async def remove_carried_wal(cluster_dir: ClusterDir, remotes: Mapping[str, Remo
 
 async def _has_path(host: SshHost, path: str) -> bool:
     """Only a clear "no" counts as one."""
-    return (await host.run(f"[ -e {shlex.quote(path)} ] || echo no", within_s=_LOOK_S)).out.strip() != "no"
+    return (await host.run(sh(t"[ -e {path} ] || echo no"), within_s=_LOOK_S)).out.strip() != "no"
 
 
 async def _has_data(cluster_dir: ClusterDir, host: SshHost) -> bool:

@@ -11,7 +11,7 @@ and the second step runs once etcd has three members again.
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from flightmode.errors import RequestWrong, shell_quote
+from flightmode.errors import RequestWrong
 from flightmode.model.app import cache
 from flightmode.model.monitoring.status import Status
 from flightmode.model.web.entry_controller_settings import DIRECTORY
@@ -34,6 +34,7 @@ from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
 from flightmode.provision.steps.user_separation import OF_POSTGRES
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 
 async def roll_out_both_cas(
@@ -84,32 +85,33 @@ def with_ca_files_only(host: DesiredHost) -> DesiredHost:
 
 def _check_only_lost_are_down(cluster_dir: ClusterDir, status: Status, lost: Collection[str]) -> None:
     """Raise RequestWrong if a node in `lost` is still alive, or the other nodes are not healthy."""
-    config = shell_quote(cluster_dir.path)
+    config = cluster_dir.path
     silent = [node.name for node in status.nodes if not node.heard]
     for name in lost:
         if name not in silent or name == status.writes:
             how = "is still the primary" if name in silent else "still responds"
             text = f"{name} {how}: only a lost node can be left out"
-            raise RequestWrong(text, hint=f"flightmode status --config {config}")
+            raise RequestWrong(text, hint=sh(t"flightmode status --config {config}"))
     lacking = list_health_problems(status, lost)
     if not lacking:
         return
     text = f"the cluster is not healthy: {'; '.join(lacking)}"
     if status.writes in silent or list_health_problems(status, silent):
-        raise RequestWrong(text, hint=f"flightmode status --config {config}")
+        raise RequestWrong(text, hint=sh(t"flightmode status --config {config}"))
     text += (
         f". Start {' and '.join(silent)} again. If a node is lost for good, you can leave it out; "
         "writes may then pause for a few seconds"
     )
-    names = " --without ".join(silent)
-    raise RequestWrong(text, hint=f"flightmode certs renew --without {names} --config {config}")
+    left_out = [word for name in silent for word in ("--without", name)]
+    raise RequestWrong(text, hint=sh(t"flightmode certs renew {left_out} --config {config}"))
 
 
 def report_remaining_commands(cluster_dir: ClusterDir, report: Report) -> None:
     """Report the commands that remain to be run while the lost CA is still trusted."""
     if old_ca_path(cluster_dir.path).exists():
-        lost, config = read_skipped_nodes(cluster_dir.path), f"--config {shell_quote(cluster_dir.path)}"
-        steps = [*(f"flightmode node replace {name} {config}" for name in lost)]
-        steps.append(f"{RENEWAL} {config}")
+        lost = read_skipped_nodes(cluster_dir.path)
+        config = t"--config {cluster_dir.path}"
+        steps = [sh(t"flightmode node replace {name} {config}") for name in lost]
+        steps.append(sh(t"{RENEWAL:raw} {config}"))
         text = "the machines still trust the lost authority. To remove it, run:"
         report(Caution("\n  ".join((text, *steps))))

@@ -28,6 +28,7 @@ from flightmode.provision.desired.systemd_units import (
 )
 from flightmode.provision.facts.host_facts import ADOPTION, DebianCluster
 from flightmode.provision.step import ProvisionStep
+from flightmode.shell_template import sh
 
 SERVES_WITHIN_S = 60
 TRIAL = "/run/flightmode-trial"
@@ -69,8 +70,8 @@ def _render_grep_as_postgres(wanted: DesiredHost, pattern: str, path: str) -> st
 def _render_debian_may_start(wanted: DesiredHost, old: DebianCluster) -> str:
     """A shell command: whether Debian may start it."""
     start = start_conf_path(old)
-    there = quote(os.path.join(os.path.dirname(start), "postgresql.conf"))
-    return f"[ -e {there} ] && ! {_render_grep_as_postgres(wanted, '^[[:space:]]*disabled', start)}"
+    there = os.path.join(os.path.dirname(start), "postgresql.conf")
+    return sh(t"[ -e {there} ] && ! {_render_grep_as_postgres(wanted, '^[[:space:]]*disabled', start):raw}")
 
 
 def _render_disable_autostart(old: DebianCluster) -> str:
@@ -78,9 +79,9 @@ def _render_disable_autostart(old: DebianCluster) -> str:
 
     It avoids root, who would follow any link there.
     """
-    start = quote(start_conf_path(old))
+    start = start_conf_path(old)
     write = render_durable_write("echo disabled", '"$0"', '"$0.flightmode"')
-    return f'runuser -u "$(stat -c %U "$(dirname {start})")" -- sh -c {quote(write)} {start}'
+    return sh(t'runuser -u "$(stat -c %U "$(dirname {start})")" -- sh -c {write} {start}')
 
 
 def _render_rollback(wanted: DesiredHost) -> str:
@@ -91,9 +92,9 @@ def _render_rollback(wanted: DesiredHost) -> str:
     """
     slots = f"pg_replslot/{member_slot_name('')}*"
     edit = render_durable_write(f'cp -p "$conf" "$conf"~ && sed "/^include .{CONF}.$/d" "$conf"', '"$conf"')
-    return f"""cd {quote(wanted.data_dir)} || exit
-for slot in {slots}; do [ ! -e "$slot" ] || {render_durable_move('"$slot"', '"$slot.tmp"')}; done
-[ ! -e postgresql.conf ] || {{ conf=$(realpath postgresql.conf) && {edit}; }}"""
+    return sh(t"""cd {wanted.data_dir} || exit
+for slot in {slots:raw}; do [ ! -e "$slot" ] || {render_durable_move('"$slot"', '"$slot.tmp"'):raw}; done
+[ ! -e postgresql.conf ] || {{ conf=$(realpath postgresql.conf) && {edit:raw}; }}""")
 
 
 def start_guard_step(wanted: DesiredHost, old: DebianCluster) -> ProvisionStep:
@@ -117,14 +118,15 @@ ExecStartPre=-/bin/sh -c {quote_argument(before)}
     fence, agent, its = _drop_in_paths(old)
     # This file is from an earlier cluster: while the old server runs, nobody follows ours.
     stale = render_as_user(wanted.postgres_user, join(["rm", "-f", f"{wanted.data_dir}/{CONF}"]))
-    command = f"""set -e
-mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
-[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit_name)} || {stale}
-{render_durable_write("cat", fence)}
-{render_durable_write(f"cat {fence}", agent)}
-{render_durable_write(f"printf %s {quote(for_old)}", quote(its))}
+    directories = [os.path.dirname(path) for path in (fence, agent, its)]
+    command = sh(t"""set -e
+mkdir -p {directories}
+[ -e {TRIAL} ] || ! systemctl is-active --quiet {old.unit_name} || {stale:raw}
+{render_durable_write("cat", fence):raw}
+{render_durable_write(f"cat {fence}", agent):raw}
+{render_durable_write(sh(t"printf %s {for_old}"), sh(t"{its}")):raw}
 systemctl daemon-reload
-"""
+""")
     return ProvisionStep(f"start {old.unit_name} at boot until Flightmode serves", command, for_ours.encode())
 
 
@@ -140,12 +142,12 @@ ExecStart={render_python_command("-m", "flightmode.daemon.trial_start", wanted.n
 StandardError=truncate:{_ROOM}/tried
 TimeoutStartSec=300
 {render_node_sandbox(config, wanted.name)}"""
-    command = f"""set -e
+    command = sh(t"""set -e
 mkdir -p {_ROOM} /run/systemd/system
-printf %s {quote(unit)} > /run/systemd/system/{_TRIES}
+printf %s {unit} > /run/systemd/system/{_TRIES}
 systemctl daemon-reload
 systemctl start {_TRIES} 2>/dev/null || {{ tail -c 1000 {_ROOM}/tried >&2; exit 1; }}
-"""
+""")
     return ProvisionStep(f"try PostgreSQL with these settings, beside {old.unit_name}", command)
 
 

@@ -5,13 +5,13 @@ advance (FM611: another node has data).
 """
 
 from collections.abc import Sequence
-from shlex import quote
 
 from flightmode.config import Config
 from flightmode.model.cluster.member import NodeKind
 from flightmode.provision.adopt.adopt_cutover_script import start_conf_path
 from flightmode.provision.desired.desired_state import FENCE, DesiredHost
 from flightmode.provision.facts.host_facts import DebianCluster, HostFacts
+from flightmode.shell_template import sh
 
 
 def find_cluster_to_adopt(wanted: DesiredHost, facts: HostFacts) -> DebianCluster | None:
@@ -46,7 +46,7 @@ def _check_old_can_restart(host: DesiredHost, old: DebianCluster) -> list[tuple[
     start = start_conf_path(old)
     told = (
         f"runs {old.unit_name}, which could not restart if the adoption fails: {start} disables it. "
-        f"Enable it: `echo auto > {quote(start)}`"
+        f"Enable it: `{sh(t'echo auto > {start}')}`"
     )
     return [(host.name, told)]
 
@@ -90,5 +90,5 @@ def _describe_blocking_data(first: str, old: DebianCluster, other: DesiredHost, 
 
 def move_data_aside_command(cluster: DebianCluster | None, data_dir: str) -> str:
     """Return a command that moves the data away without deleting anything."""
-    stop = f"systemctl stop {quote(cluster.unit_name)} && " if cluster is not None and cluster.active else ""
-    return f"{stop}mv -T {quote(data_dir)} {quote(f'{data_dir}.before')}"
+    stop = sh(t"systemctl stop {cluster.unit_name} && ") if cluster is not None and cluster.active else ""
+    return sh(t"{stop:raw}mv -T {data_dir} {data_dir}.before")

@@ -16,6 +16,7 @@ from flightmode.provision.facts.host_facts import DebianCluster, HostFacts, Pare
 from flightmode.provision.network import ufw_and_firewalld
 from flightmode.provision.packages.block_automatic_restarts import MAIN_APT
 from flightmode.provision.packages.supported_distros import NAMED, find_distro_release
+from flightmode.shell_template import sh
 
 MACHINES = ("x86_64", "aarch64")
 FREE_MB = 2048
@@ -179,7 +180,8 @@ def _describe_foreign_postgres(cluster: DebianCluster, wanted: DesiredHost) -> s
     )
     if cluster.data_dir == wanted.data_dir:
         return f"{told}. If nobody needs it, move it away: `{move_data_aside_command(cluster, wanted.data_dir)}`"
-    return f"{told}: adopt it, or move it elsewhere (`pg_dropcluster --stop {cluster.major} {cluster.name}` deletes it)"
+    drop = sh(t"pg_dropcluster --stop {cluster.major} {cluster.name}")
+    return f"{told}: adopt it, or move it elsewhere (`{drop}` deletes it)"
 
 
 def _list_conflicting_clusters(wanted: DesiredHost, facts: HostFacts) -> list[DebianCluster]:

@@ -15,6 +15,7 @@ from flightmode.model.hosts.release_order import is_after_ce759504, is_older
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.provision.desired.desired_state import ETC
 from flightmode.provision.facts.probe_process_releases import HostProcesses, parse_process_probe, render_units_probe
+from flightmode.shell_template import sh
 
 OLDEST_VERSION: Final = "0.3.0"
 _OLDEST_COMMIT: Final = "efdf1e11"
@@ -108,7 +109,7 @@ def describe_required_upgrade(required: RequiredUpgrade, repository: str | None,
         shlex.quote(f"git+{repository}@{required.commit}") if repository else f'"git+file://$PWD@{required.commit}"'
     )
     older = f"uv tool run --python '>=3.11' --from {source} flightmode"
-    config = f"--config {shlex.quote(toml)}"
+    config = sh(t"--config {toml}")
     steps = [f"{older} certs renew {config}"] if has_new_ca else []
     steps.append(f"{older} upgrade {config}")
     if required.old_proxies:

@@ -2,7 +2,6 @@
 
 import json
 import re
-import shlex
 from collections.abc import Collection
 from dataclasses import replace
 
@@ -29,6 +28,7 @@ from flightmode.provision.packages.install_postgres_packages import (
 )
 from flightmode.provision.packages.supported_distros import find_distro_release
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 DATABASES = """
 SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2
@@ -74,8 +74,8 @@ async def find_overridden_preloads(
     new = [e for e in config.postgres.extensions if look_up_extension(e).preload and e not in facts.extensions]
     if not (new and facts.has_data):
         return []
-    path = shlex.quote(f"{wanted.data_dir}/{AUTO}")
-    look = f"[ ! -e {path} ] || grep -i {PRELOAD} {path}"
+    path = f"{wanted.data_dir}/{AUTO}"
+    look = sh(t"[ ! -e {path} ] || grep -i {PRELOAD} {path}")
     ran = await remote.run(render_as_user(wanted.postgres_user, look))
     if ran.status not in (0, 1):  # 1 means that no line matches.
         return [
@@ -123,7 +123,7 @@ async def find_dropped_but_used(config: Config, wanted: DesiredHost, facts: Host
     leaving = list_dropped_extensions(config, facts.extensions)
     if packages := _list_dropped_packages(config, facts.extensions):
         # A package may have more extensions than `KNOWN` names, like plperlu.
-        files = await remote.run(f"dpkg-query -L {shlex.join(sorted(packages))}")
+        files = await remote.run(sh(t"dpkg-query -L {sorted(packages)}"))
         leaving |= {*_CONTROL.findall(files.out)}
     if not leaving:
         return []

@@ -1,9 +1,9 @@
 """Shell commands that install Debian packages, even while another apt is running.  Pure."""
 
-import shlex
 from collections.abc import Sequence
 
 from flightmode.model.hosts.durable_shell import render_flush
+from flightmode.shell_template import sh
 
 
 def install_command(packages: Sequence[str]) -> str:
@@ -11,7 +11,7 @@ def install_command(packages: Sequence[str]) -> str:
 
     It copes with an interrupted run, which may have left dpkg half done or still working.
     """
-    return locked_apt_command(UPDATE, f"install -q -y --no-install-recommends {' '.join(packages)}")
+    return locked_apt_command(UPDATE, sh(t"install -q -y --no-install-recommends {list(packages)}"))
 
 
 UPDATE = "update -q"
@@ -55,4 +55,4 @@ def render_with_dpkg_lock(script: str) -> str:
     # dpkg does not wait for its lock, which Debian's own upgrades may hold for minutes; apt does.
     unlocked = f"apt-get {OPTIONS} -q -y install >/dev/null 2>&1 || true"
     whole = "; ".join((first, _FIRST_BOOT, unlocked, _FINISH_INSTALLATION, script))
-    return f"flock -w 600 /run/flightmode-packages.lock sh -c {shlex.quote(whole)}"
+    return sh(t"flock -w 600 /run/flightmode-packages.lock sh -c {whole}")

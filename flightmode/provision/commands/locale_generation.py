@@ -1,10 +1,10 @@
 """Finds how to generate a locale of the C library on a database node.  Pure."""
 
 import re
-from shlex import quote
 from typing import Final
 
 from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
+from flightmode.shell_template import sh
 
 DIRECTORY: Final = "/usr/lib/locale"
 LIST: Final = "/etc/locale.gen"
@@ -33,13 +33,14 @@ def build_locale_command(name: str, definition: str, charmap: str) -> str:
     A server that already runs finds a locale only in a directory, not in the archive that
     locale-gen writes.  The list makes an update of the C library generate the locale again.
     """
-    place, entry = quote(f"{DIRECTORY}/{name}"), quote(f"{name} {charmap}")
-    generate = f"localedef -i {quote(definition)} -f {quote(charmap)} {place}.new"
-    move = render_durable_move(f"{place}.new", place, is_tree=True)
-    return (
-        f"umask 022 && {{ [ -d {place} ] || {{ {generate} && {move}; }}; }} && "
-        f"{{ grep -qsxF {entry} {LIST} || printf '\\n%s\\n' {entry} >> {LIST}; }} && "
-        f"{render_flush(LIST)}"
+    place = f"{DIRECTORY}/{name}"
+    entry = f"{name} {charmap}"
+    generate = t"localedef -i {definition} -f {charmap} {place}.new"
+    move = render_durable_move(sh(t"{place}.new"), sh(t"{place}"), is_tree=True)
+    return sh(
+        t"umask 022 && {{ [ -d {place} ] || {{ {generate} && {move:raw}; }}; }} && "
+        t"{{ grep -qsxF {entry} {LIST} || printf '\\n%s\\n' {entry} >> {LIST}; }} && "
+        t"{render_flush(LIST):raw}"
     )
 
 

@@ -14,6 +14,7 @@ from flightmode.postgres.sql.lift_memory_limit import NO_PARALLEL_WORKERS, build
 from flightmode.postgres.sql.login import FOR_OPERATOR
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import ETC
+from flightmode.shell_template import sh
 
 
 def sql_script_command(config: Config, node: str, database: str) -> str:
@@ -42,11 +43,11 @@ def interactive_psql_command(config: Config, node: str, database: str, role: str
     if role == SUPERUSER:
         return _render_exec_with_env("psql", variables | {"PGOPTIONS": FOR_OPERATOR}, arguments)
     command = _render_exec_with_env("psql", variables, arguments)
-    path = shlex.quote(f"{ETC}/secrets/{password_file_name(role)}")
-    missing = shlex.quote(f"{node} has no password for {role} yet: run `flightmode provision`")
-    return (
-        f"[ -s {path} ] || {{ echo {missing} >&2; exit 2; }}; "
-        f"export PGPASSWORD=\"$(tr -d ' \\r\\n' < {path})\"; {command}"
+    path = f"{ETC}/secrets/{password_file_name(role)}"
+    missing = f"{node} has no password for {role} yet: run `flightmode provision`"
+    return sh(
+        t"[ -s {path} ] || {{ echo {missing} >&2; exit 2; }}; "
+        t"export PGPASSWORD=\"$(tr -d ' \\r\\n' < {path})\"; {command:raw}"
     )
 
 

@@ -6,12 +6,13 @@ the next boot.  The unit deletes itself, and needs only the shell, so the host m
 
 import os.path
 from collections.abc import Sequence
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired.systemd_units import quote_argument
+from flightmode.shell_template import sh
 
 _NAME: Final = "flightmode-renames.service"
 _WANTS: Final = f"{UNITS}/sysinit.target.wants"
@@ -20,7 +21,7 @@ RENAMES_FILES: Final = (RENAMES_UNIT, f"{RENAMES_UNIT}~", f"{_WANTS}/{_NAME}")
 """What a cut may leave."""
 FINISH_RENAMES: Final = f"""[ ! -e {RENAMES_UNIT} ] || sh -c "$(sed -n 's/^# //p' {RENAMES_UNIT})" """.strip()
 """Does what the next boot would, after a shell was killed.  The unit's comment has the script without escapes."""
-_REMOVE_UNIT: Final = f"rm -f {join(RENAMES_FILES)} && {render_flush_directories(f'{UNITS} {_WANTS}')}"
+_REMOVE_UNIT: Final = sh(t"rm -f {RENAMES_FILES} && {render_flush_directories(f'{UNITS} {_WANTS}'):raw}")
 
 
 def locate_draft(path: str) -> str:
@@ -37,7 +38,7 @@ def render_renames(paths: Sequence[str]) -> str:
         f"mkdir -p {_WANTS}",
         f"ln -sfT {RENAMES_UNIT} {_WANTS}/{_NAME}",
         render_flush_directories(_WANTS),
-        render_durable_write(f"printf %s {quote(render_renames_unit(paths))}", RENAMES_UNIT),
+        render_durable_write(sh(t"printf %s {render_renames_unit(paths)}"), RENAMES_UNIT),
         _render_moves(paths),
         _REMOVE_UNIT,
     )
@@ -50,7 +51,7 @@ def render_renames_unit(paths: Sequence[str]) -> str:
     A failed command leaves the unit without a boot.  So it renames nothing if one of the files was written after it.
     """
     later = join(("find", *paths, *map(locate_draft, paths), "-maxdepth", "0", "-newer", RENAMES_UNIT))
-    moves = "".join(f"[ ! -e {quote(locate_draft(path))} ] || {_render_moves([path])} || exit 1; " for path in paths)
+    moves = "".join(sh(t"[ ! -e {locate_draft(path)} ] || {_render_moves([path]):raw} || exit 1; ") for path in paths)
     script = f"if ! {later} 2>/dev/null | grep -q .; then {moves}fi; {_REMOVE_UNIT}"
     return f"""# {script}
 [Unit]
@@ -70,6 +71,6 @@ ExecStart=/bin/sh -c {quote_argument(script)}
 
 def _render_moves(paths: Sequence[str]) -> str:
     """No flush comes between the renames, because a running etcd reads its pair at each handshake."""
-    moves = (f"mv -fT {quote(locate_draft(path))} {quote(path)}" for path in paths)
+    moves = (sh(t"mv -fT {locate_draft(path)} {path}") for path in paths)
     directories = join(dict.fromkeys(map(os.path.dirname, paths)))
     return f"({' && '.join(moves)} && {render_flush_directories(directories)})"

@@ -5,6 +5,7 @@ from shlex import quote
 from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
+from flightmode.shell_template import sh
 
 TAKEN_OVER_S = 60
 """The time limit of a takeover.  The new proxy first finds the primary, which may take 15 s."""
@@ -49,12 +50,13 @@ def restart_agent_command() -> str:
 
 def render_postgres_reload(wanted: DesiredHost) -> str:
     """Render a command that signals a running postmaster, with no more than its user's rights."""
-    home, user = quote(wanted.data_dir), wanted.postgres_user
-    read = render_as_user(user, f"head -n 1 {home}/postmaster.pid")
+    home = wanted.data_dir
+    user = wanted.postgres_user
+    read = render_as_user(user, sh(t"head -n 1 {home}/postmaster.pid"))
     # The pid file outlives a killed postmaster, and another process may have that pid by now.
-    return f"""pid=$( {read} 2>/dev/null) || exit 0
+    return sh(t"""pid=$( {read:raw} 2>/dev/null) || exit 0
 [ "$(readlink "/proc/$pid/cwd")" != "$(realpath {home})" ] ||
-    {{ export pid; {render_as_user(user, 'kill -HUP "$pid"')}; }}"""
+    {{ export pid; {render_as_user(user, 'kill -HUP "$pid"'):raw}; }}""")
 
 
 def proxy_takeover_command() -> str:
@@ -62,9 +64,9 @@ def proxy_takeover_command() -> str:
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
     told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
-    return (
-        f'old="{main}" && systemctl reload {PROXY} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
-        f"{{ echo '{told}' >&2; false; }}"
+    return sh(
+        t'old="{main:raw}" && systemctl reload {PROXY} && timeout {TAKEN_OVER_S} sh -c {wait} "$old" || '
+        t"{{ echo {told} >&2; false; }}"
     )
 
 
@@ -73,7 +75,6 @@ def takeover_or_restart_command(directory: str) -> str:
 
     A successor inherits the sandbox.  Only a restart applies the one of the new unit.
     """
-    path = quote(directory)
-    inside = f'"/proc/$(systemctl show --property=MainPID --value {PROXY})/root"{path}'
-    is_open = f"[ {inside} -ef {path} ] && [ -w {inside} ]"
+    inside = t'"/proc/$(systemctl show --property=MainPID --value {PROXY})/root"{directory}'
+    is_open = sh(t"[ {inside} -ef {directory} ] && [ -w {inside} ]")
     return f"if {is_open}; then {proxy_takeover_command()}; else systemctl restart {PROXY}; fi"

@@ -7,14 +7,14 @@ from typing import Final
 
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import STATE, Ownership
+from flightmode.shell_template import sh
 
 _OF_POSTGRES: Final = ("/var/lib/postgresql", STATE)
 
 
 def render_as_user(user: str, script: str) -> str:
     """Render a command that runs the script with only that user's rights."""
-    who = ("setpriv", "--reuid", user, "--regid", user, "--init-groups")
-    return f"(cd / && {join((*who, '--', 'sh', '-c', script))})"
+    return sh(t"(cd / && setpriv --reuid {user} --regid {user} --init-groups -- sh -c {script})")
 
 
 def render_probe_functions(user: str) -> str:
@@ -24,9 +24,8 @@ def render_probe_functions(user: str) -> str:
     - `run_in DIRECTORY COMMAND` runs there, and keeps root's rights if no link leads there.
     - `read_file PATH` prints a file by the same rule.
     """
-    name = quote(user)
-    theirs = f"-maxdepth 0 '(' -user {name} -o -group {name} -perm -020 ')'"
-    return render_program(__file__, "probe_functions.sh", user_can_change=theirs, user=name)
+    theirs = t"-maxdepth 0 '(' -user {user} -o -group {user} -perm -020 ')'"
+    return render_program(__file__, "probe_functions.sh", user_can_change=sh(theirs), user=quote(user))
 
 
 def render_enter_directory(path: str, user: str) -> str:
@@ -46,7 +45,7 @@ def render_in_data_parent(data_dir: str, user: str, script: str) -> str:
     """
     above, name = os.path.split(data_dir)
     enter = render_enter_directory(above, user)
-    return f"[ ! -d {quote(above)} ] || ({enter}\ndata=./{quote(name)}\n{script})"
+    return sh(t"[ ! -d {above} ] || ({enter:raw}\ndata=./{name}\n{script:raw})")
 
 
 def render_make_directory(path: str, owned: Ownership) -> str:
@@ -61,5 +60,5 @@ def render_make_directory(path: str, owned: Ownership) -> str:
 def render_safe_chown_dir(path: str, owned: Ownership) -> str:
     """Like `render_make_directory`, for a path on which the new owner may have put a link."""
     user, _, group = owned.owner.partition(":")
-    give = f"chown {quote(user)}:{quote(group)} . && chmod {owned.mode:04o} ."
+    give = sh(t"chown {user}:{group} . && chmod {owned.mode:04o} .")
     return f"({render_enter_directory(path, user)}\n{give})"

@@ -10,7 +10,7 @@ from typing import Final
 from flightmode.alerts.secret_names import HEARTBEAT_SECRET
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import CA_SECRET, DNS_SECRET
-from flightmode.errors import BundleMissing, shell_quote
+from flightmode.errors import BundleMissing
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.hosts.config_referenced_file import NamedFile
 from flightmode.model.web import floating_address, staging_site
@@ -20,6 +20,7 @@ from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.process import durable_write
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.credentials.secret_catalog import ALL_SECRETS, NOT_SECRET, SecretHolder, find_secret
+from flightmode.shell_template import sh
 
 _NOT_FOR_A_WITNESS: Final = tuple(
     name
@@ -78,13 +79,13 @@ def list_copy_conflicts(home: Path, node: str, named: Collection[str]) -> Iterat
         if _are_readable(original, copy) and not is_blank(copy) and copy.read_bytes() != original.read_bytes():
             yield (
                 f"has a different copy of {original.name}. Put the right content into {original}. "
-                f"Then delete the copy: `rm {shell_quote(copy)}`"
+                f"Then delete the copy: `{sh(t'rm {copy}')}`"
             )
     for original, copy in ((originals / name, copies / name) for name in (HEARTBEAT_SECRET, ENVIRONMENT, *named)):
         if _are_readable(copy) and not os.path.exists(original):
             yield (
                 f"has a copy of {original}, which is missing. If you still need the file, put the right content there. "
-                f"If nodes need different ones, read docs/how-to/files.md first. Then run `rm {shell_quote(copy)}`"
+                f"If nodes need different ones, read docs/how-to/files.md first. Then run `{sh(t'rm {copy}')}`"
             )
 
 
@@ -95,7 +96,7 @@ def refuse_copy_conflicts(config: Config, toml: Path) -> None:
         named = list_named_secrets(home, read_named_files(config, toml, node))
         problems += (f"{node} {each}" for each in list_copy_conflicts(home, node, named))
     if problems:
-        raise BundleMissing("\n  ".join(problems), hint=f"ls -l {shell_quote(home)}/nodes/*/secrets")
+        raise BundleMissing("\n  ".join(problems), hint=sh(t"ls -l {home}/nodes/*/secrets"))
 
 
 def _are_readable(*paths: Path) -> bool:

@@ -43,6 +43,7 @@ from flightmode.provision.network.ufw_and_firewalld import HostFirewalls
 from flightmode.provision.packages.block_automatic_restarts import REBOOT_SCRIPT, REBOOTS
 from flightmode.provision.packages.install_postgres_packages import AptSimulation
 from flightmode.remote.system_python import module_source_argv
+from flightmode.shell_template import sh
 
 COMPLETE = ".complete"
 """The file that marks a complete release.  It is written after all else is on the disk."""
@@ -216,12 +217,12 @@ def render_core_script(wanted: DesiredHost, of_parts: str) -> str:
         complete=COMPLETE,
         probe_processes=probe_process_releases.render_process_probe(wanted),
         probe_disks=render_disk_probe(wanted),
-        packages=_shell_join((*wanted.packages, *CLOCKS)),
+        packages=shlex.join((*wanted.packages, *CLOCKS)),
         probe_files=render_file_probe(_paths_to_probe(wanted)),
         app_edited=APP_EDITED,
         probe_units=render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT]),
-        ports=_shell_join(str(port) for port in wanted.ports),
-        kernel_settings=_shell_join(wanted.kernel),
+        ports=shlex.join(str(port) for port in wanted.ports),
+        kernel_settings=shlex.join(wanted.kernel),
         congestion=CONGESTION,
         has_bbr=_HAS_BBR,
         probe_debian_clusters=_DEBIAN_CLUSTERS,
@@ -276,16 +277,16 @@ def parse_fsync_ms(answer: str) -> float:
 def _render_data_dir_probe(wanted: DesiredHost) -> str:
     """Check whether the data directory or a witness's store has content, and whether the data's parent is usable."""
     if not wanted.data_dir:
-        return f'[ -z "$(ls -A {shlex.quote(wanted.wal_dir)} 2>/dev/null)" ] || echo wal' if wanted.wal_dir else ""
-    data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
-    return f"""[ ! -d {data} ] || [ -z "$(run_in {data} ls -A 2>&1)" ] || echo data
+        return sh(t'[ -z "$(ls -A {wanted.wal_dir} 2>/dev/null)" ] || echo wal') if wanted.wal_dir else ""
+    data = wanted.data_dir
+    return sh(t"""[ ! -d {data} ] || [ -z "$(run_in {data} ls -A 2>&1)" ] || echo data
 above=$(dirname {data})
-if runuser -u {user} -- sh -c '[ -w "$0" ]' "$above" 2>/dev/null; then
-    echo "above {ParentDirState.THEIRS}"
-elif [ -z "$(run_in "$above" ls -A 2>&1 | grep -vx 'lost+found')" ]; then echo "above {ParentDirState.BARE}"
+if runuser -u {wanted.postgres_user} -- sh -c '[ -w "$0" ]' "$above" 2>/dev/null; then
+    echo "above {ParentDirState.THEIRS:raw}"
+elif [ -z "$(run_in "$above" ls -A 2>&1 | grep -vx 'lost+found')" ]; then echo "above {ParentDirState.BARE:raw}"
 elif [ "$above" != / ] && [ "$(stat -c '%a %U' "$above")" = "755 root" ]; then
-    echo "above {ParentDirState.ROOT_S}"
-else echo "above {ParentDirState.CLOSED}"; fi"""
+    echo "above {ParentDirState.ROOT_S:raw}"
+else echo "above {ParentDirState.CLOSED:raw}"; fi""")
 
 
 def _render_config_probe(wanted: DesiredHost) -> str:
@@ -294,10 +295,6 @@ def _render_config_probe(wanted: DesiredHost) -> str:
     default = Postgres.model_fields["data_dir"].default
     look = shlex.join([*module_source_argv(print_config_facts), TOML, str(default), wanted.name])
     return f"[ ! -e {TOML} ] || {look} 2>/dev/null"
-
-
-def _shell_join(words: Iterable[str]) -> str:
-    return " ".join(shlex.quote(word) for word in words)
 
 
 def _split_rows(found: Mapping[str, list[str]], kind: str, columns: int) -> list[list[str]]:

@@ -6,7 +6,6 @@ there, which many providers' NAT does not allow.  The entry and the proxy need n
 
 from dataclasses import replace
 from ipaddress import ip_address
-from shlex import quote
 from typing import Final
 
 from flightmode.machine.nat_listen_address import MARK, wildcard_address
@@ -23,6 +22,7 @@ from flightmode.provision.desired.desired_state import (
     HostRole,
     unit_files,
 )
+from flightmode.shell_template import sh
 
 UNIT: Final = "flightmode-address.service"
 PATHS: Final = (str(MARK), f"{UNITS}/{UNIT}")
@@ -39,9 +39,8 @@ def render_nat_probe(wanted: DesiredHost) -> str:
     """A shell script that prints `nat` on a node behind NAT.  A look that fails prints nothing."""
     if wanted.role is HostRole.APP:
         return ""
-    host = quote(wanted.host)
-    return f"""if grep -qsxF {host} {MARK} || ip -o route get {host} 2>/dev/null | grep -qv '^local'
-then echo nat; fi"""
+    return sh(t"""if grep -qsxF {wanted.host} {MARK} || ip -o route get {wanted.host} 2>/dev/null | grep -qv '^local'
+then echo nat; fi""")
 
 
 def list_nat_port_conflicts(wanted: DesiredHost, proxy_port: int) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import DesiredHost, HostRole
 from flightmode.provision.desired.nftables import parse_allow_rules
 from flightmode.provision.step import ProvisionStep
+from flightmode.shell_template import sh
 
 UFW: Final = "ufw"
 FIREWALLD: Final = "firewalld"
@@ -74,7 +75,9 @@ def plan_ufw_rules(wanted: DesiredHost, front: HostFirewalls) -> list[ProvisionS
         return []
     needed = _needed_ufw_rules(wanted, front)
     commands = [
-        f"ufw {'prepend ' if rule.startswith('from ') else ''}allow {rule} comment '{comment}'"
+        sh(
+            t"ufw {['prepend', 'allow'] if rule.startswith('from ') else 'allow'} {rule.split()} comment '{comment:raw}'"
+        )
         for rule, comment in needed.items()
         if rule not in front.ufw
     ]
@@ -109,10 +112,10 @@ def describe_suspect_firewalls(front: HostFirewalls) -> str:
 def remove_ufw_rules_command(*comments: str) -> str:
     """Return a shell command that deletes the rules with these comments, if there is a ufw."""
     ours = f"s/^ufw (allow .*) comment '({'|'.join(comments)})'$/\\1/p"
-    return f"""if command -v ufw >/dev/null; then
+    return sh(t"""if command -v ufw >/dev/null; then
     added=$(LC_ALL=C ufw show added) || exit 1
-    echo "$added" | sed -nE {shlex.quote(ours)} | xargs -r -L 1 ufw delete >/dev/null || exit 1
-fi"""
+    echo "$added" | sed -nE {ours} | xargs -r -L 1 ufw delete >/dev/null || exit 1
+fi""")
 
 
 def _list_allowed_traffic(wanted: DesiredHost) -> Iterator[tuple[str, str, int, str]]:

@@ -10,7 +10,6 @@ quorum is never larger than it has to be; etcd's "Learner" design.
 """
 
 import re
-import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
 from flightmode.config import Config
@@ -22,6 +21,7 @@ from flightmode.model.text.plural import format_count
 from flightmode.polling import Poll
 from flightmode.provision.desired.desired_state import ETCD, ETCD_DROP_INS, STATE, DesiredFile, Ownership
 from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.shell_template import sh
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
 
 DROP_IN = f"{ETCD_DROP_INS}/rejoin.conf"
@@ -224,15 +224,15 @@ def plan_data_cleanup(name: str, member: int) -> HostPlan:
 
     The data of this very member is left alone, so the step may be repeated after it has started.
     """
-    command = f"""set -e
-grep -qsx {shlex.quote(f"# {_member_id_marker(member)}")} {DROP_IN} && exit 0
+    command = sh(t"""set -e
+grep -qsx {f"# {_member_id_marker(member)}"} {DROP_IN} && exit 0
 known=$(systemctl show --property=LoadState --value {ETCD})
 [ "$known" = not-found ] || systemctl stop {ETCD}
 [ -e {ETCD_DATA}/member ] || exit 0
 aside={ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)
-{render_durable_move(ETCD_DATA, '"$aside"')}
+{render_durable_move(ETCD_DATA, '"$aside"'):raw}
 echo "$aside"
-"""
+""")
     return HostPlan(name, (), (ProvisionStep("move etcd's old data aside", command, tells=True),))
 
 

@@ -5,7 +5,6 @@ systemd only knows that etcd runs, so its members are asked directly, elsewhere.
 
 import inspect
 import json
-import shlex
 from dataclasses import replace
 
 from flightmode.config import Config
@@ -15,6 +14,7 @@ from flightmode.provision.credentials.app_login_passwords import proxy_host
 from flightmode.provision.desired.desired_state import ETC, WAL_UNITS, DesiredHost
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.service_probes import try_proxy_login
+from flightmode.shell_template import sh
 
 _QUERY = """
 import psycopg
@@ -43,15 +43,17 @@ def render_service_check(config: Config, wanted: DesiredHost) -> str:
     # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
     units = [name for name in wanted.units if not name.endswith(".socket") and name not in WAL_UNITS]
     lines = [
-        f"systemctl is-active {shlex.join(units)} | for unit in {shlex.join(units)}; do",
+        sh(t"systemctl is-active {units} | for unit in {units}; do"),
         "    read -r state",
         '    [ "$state" = active ] || echo "$unit is ${state:-unknown}"',
         "done",
     ]
     if wanted.has_proxy:
         lines.append(
-            f"said=$(timeout 10 {RELEASE_PYTHON} -c {shlex.quote(render_proxy_probe(config))} 2>&1) || "
-            'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
+            sh(
+                t"said=$(timeout 10 {RELEASE_PYTHON} -c {render_proxy_probe(config)} 2>&1) || "
+                t'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
+            )
         )
     return "\n".join((*lines, _render_part_checks(config, wanted)))
 
@@ -92,7 +94,7 @@ def login_test_command(config: Config, role: str) -> str:
     names = [name for name in owned if name in served or (config.proxy.hba and not served)]
     dbname = [*names, *served, "postgres"][0]
     where = {"host": proxy_host(config), "port": config.proxy.port, "dbname": dbname, "user": role}
-    return f"{RELEASE_PYTHON} -c {shlex.join([inspect.getsource(try_proxy_login), json.dumps(where)])}"
+    return sh(t"{RELEASE_PYTHON} -c {[inspect.getsource(try_proxy_login), json.dumps(where)]}")
 
 
 def parse_service_problems(answer: str) -> tuple[str, ...]:

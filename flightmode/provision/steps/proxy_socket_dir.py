@@ -33,6 +33,7 @@ from flightmode.provision.desired.desired_state import (
     HostRole,
 )
 from flightmode.provision.desired.systemd_units import escape_specifiers, render_writable_dir
+from flightmode.shell_template import sh
 
 SCRIPT = f"{ETC}/proxy-socket-dir.sh"
 AT_BOOT = "/etc/tmpfiles.d/zz-flightmode-proxy.conf"
@@ -104,12 +105,10 @@ def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = 
     with other files keeps its owner.  `private` are parents that only the user may enter.
     `former` is the user of an older release's proxy.  The unit gives the proxy that user's group.
     """
-    parents = "".join(
-        f'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n' for path in (quote(str(each)) for each in private)
-    )
+    parents = "".join(sh(t'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n') for path in private)
     is_long = len(os.fsencode(socket)) > SOCKET_PATH_BYTES
     too_long = 'refuse "that path is too long for a socket"\n' if is_long else ""
-    group = f' -g "$user" -G {quote(former)}' if former else ""
+    group = sh(t' -g "$user" -G {former}') if former else ""
     inherit = _render_access_grant(socket, former) if former else ""
     script = render_program(
         __file__,
@@ -134,13 +133,12 @@ def _render_access_grant(socket: Path, former: str) -> str:
     loaded the new unit, so that the old proxy can restart.  The operator's directories keep their
     owner and group, by which clients may reach the socket, and get an ACL.
     """
-    name = quote(f"./{socket.name}")
     script = render_program(
         __file__,
         "grant_socket_dir.sh",
         acl_program=quote(inspect.getsource(directory_acl)),
         proxy=PROXY,
-        socket=name,
+        socket=quote(f"./{socket.name}"),
         enter_directory=render_enter_directory(str(socket.parent), former),
     )
     return f"{script}\n"

@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.config import Config, locations_of
@@ -34,6 +34,7 @@ from flightmode.provision.desired.systemd_units import PROXY_HOME, PROXY_RUN_DIR
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.steps import proxy_socket_dir, proxy_takeover_relay
 from flightmode.proxy.process_takeover_protocol import takeover_socket_path
+from flightmode.shell_template import sh
 
 OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"
 _RELAY_UNIT: Final = "flightmode-relay"
@@ -115,8 +116,8 @@ def render_proxy_user_change(config: Config, wanted: DesiredHost) -> str:
     first.  The commands delete the old list of passwords, which PostgreSQL's user can read.
     The way back to PostgreSQL's user follows only an edit of flightmode.toml, and is a restart.
     """
-    user = quote(wanted.proxy_user)
-    give = f"chown -hR {user}:{user} {app_report.LEASES} && chmod 0755 {app_report.LEASES}"
+    user = wanted.proxy_user
+    give = sh(t"chown -hR {user}:{user} {app_report.LEASES} && chmod 0755 {app_report.LEASES}")
     leases = f"[ ! -d {app_report.LEASES} ] || {{ {give}; }}"
     if wanted.proxy_user != PROXY_USER:
         return f"{leases}; systemctl restart {PROXY}"
@@ -124,14 +125,14 @@ def render_proxy_user_change(config: Config, wanted: DesiredHost) -> str:
     old, new = takeover_socket_path(run_dir), str(takeover_socket_path(Path(PROXY_RUN_DIR)))
     relay = ["systemd-run", "--quiet", "--collect", f"--unit={_RELAY_UNIT}", "/usr/bin/python3"]
     relay += ["-I", "-c", inspect.getsource(proxy_takeover_relay), str(old), new]
-    return f"""systemctl stop {_RELAY_UNIT} 2>/dev/null
+    return sh(t"""systemctl stop {_RELAY_UNIT} 2>/dev/null
 [ ! -e {proxy_socket_dir.SCRIPT} ] || sh {proxy_socket_dir.SCRIPT} || exit 1
-{render_lease_sharing(wanted.postgres_user)} || exit 1
-install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {join(relay)} &&
-    timeout 30 sh -c 'until [ -S {new} ]; do sleep 0.1; done' || exit 1
-{{ {proxy_takeover_command()}; }} || exit 1
-rm -f {quote(str(run_dir / "proxy-users"))} || exit 1
-{leases}"""
+{render_lease_sharing(wanted.postgres_user):raw} || exit 1
+install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {relay} &&
+    timeout 30 sh -c {sh(t"until [ -S {new} ]; do sleep 0.1; done")} || exit 1
+{{ {proxy_takeover_command():raw}; }} || exit 1
+rm -f {run_dir / "proxy-users"} || exit 1
+{leases:raw}""")
 
 
 def render_lease_sharing(user: str, leases: str = app_report.LEASES) -> str:
@@ -144,9 +145,9 @@ def render_lease_sharing(user: str, leases: str = app_report.LEASES) -> str:
 def render_as_agent(config: Config, argv: Sequence[str]) -> str:
     """Render the command with which root runs a program with the agent's rights."""
     user, shield = config.postgres.user, f"+{SHIELD.removeprefix('CAP_').lower()}"
-    who = join(("setpriv", f"--reuid={user}", f"--regid={user}", "--reset-env"))
-    rights = f"--groups={NODE_GROUP} --inh-caps={shield} --ambient-caps={shield}"
-    return f"cd / && {who} {rights} -- {join(argv)}"
+    who = t"setpriv --reuid={user} --regid={user} --reset-env"
+    rights = t"--groups={NODE_GROUP} --inh-caps={shield} --ambient-caps={shield}"
+    return sh(t"cd / && {who} {rights} -- {list(argv)}")
 
 
 def list_users_to_add(wanted: DesiredHost) -> tuple[str, ...]:

@@ -5,7 +5,6 @@ A cluster works without them.  So whatever keeps one from running is a warning, 
 
 from dataclasses import replace
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 from flightmode.config import Config, locations_of
@@ -38,6 +37,7 @@ from flightmode.provision.desired.nftables import add_guarded_port, remove_guard
 from flightmode.provision.desired.systemd_units import wal_sender_unit, wal_store_unit
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import ProvisionStep
+from flightmode.shell_template import sh
 
 _RULES: Final = f"{ETC}/firewall.nft"
 _SENDER_CONNECTIONS: Final = 2
@@ -154,8 +154,8 @@ def plan_wal_cleanup(wanted: DesiredHost, facts: HostFacts, *, is_new_cluster: b
         if f"{UNITS}/{unit}" in facts.held and unit not in wanted.units
     ]
     if facts.has_stored_wal and (is_new_cluster or TOML not in facts.held):
-        store = quote(wanted.wal_dir)
-        move = f'[ ! -e {store} ] || mv -vT {store} {store}.of-"$(date +%Y%m%dT%H%M%S)"'
+        store = wanted.wal_dir
+        move = sh(t'[ ! -e {store} ] || mv -vT {store} {store}.of-"$(date +%Y%m%dT%H%M%S)"')
         restart = f"! systemctl is-active --quiet {WAL_STORE} || systemctl restart {WAL_STORE}"
         command = f"{render_as_user(OWN_USER, move)} && {{ {restart}; }}"
         steps.append(ProvisionStep("move an earlier cluster's WAL aside", command, tells=True))
