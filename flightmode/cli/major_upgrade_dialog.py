@@ -77,8 +77,7 @@ def _show_outcome(done: MajorUpgradeResult, took_s: float, left: list[str], *, j
     if upgrade is not None:
         out.print(
             f"{describe_rollback(upgrade.old_major)} On fresh machines, with postgres_major = "
-            f"{upgrade.old_major}: flightmode provision --from-backup --backups-of "
-            f"{sh(t'{done.old_backups}')}"
+            f"{upgrade.old_major}: {sh(t'flightmode provision --from-backup --backups-of {done.old_backups}')}"
         )
 
 

@@ -50,7 +50,7 @@ from flightmode.errors.backup import (
     UndoUnknown,
     WitnessWalUnavailable,
 )
-from flightmode.errors.base import FlightmodeError, read_code, shell_quote
+from flightmode.errors.base import FlightmodeError, read_code
 from flightmode.errors.cli_and_api import (
     AgentUnavailable,
     CheckFailed,
@@ -449,7 +449,6 @@ __all__ = [
     "error_from_code",
     "find_error_class",
     "hint_for_message",
-    "shell_quote",
 ]
 
 

@@ -1,14 +1,8 @@
 """The base class of all errors."""
 
-import shlex
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import ClassVar
-
-
-def shell_quote(value: object) -> str:
-    """A path or name as one word of a hint: people type those, often as root."""
-    return shlex.quote(str(value))
 
 
 class ErrorCase(StrEnum):

@@ -97,3 +97,31 @@ def test_a_misplaced_value_is_found(command: str) -> None:
 )
 def test_a_value_outside_quotes_passes(command: str) -> None:
     assert not list(list_misplaced_values(f"sh(t{command!r})"))
+
+
+def list_quoting_in_f_strings(source: str) -> Iterator[int]:
+    """Yield the numbers of the lines on which an f-string calls `shlex.quote` or `shlex.join`."""
+    nodes = list(ast.walk(ast.parse(source)))
+    imports = (node for node in nodes if isinstance(node, ast.ImportFrom) and node.module == "shlex")
+    imported = {alias.name for node in imports for alias in node.names}
+    names = {"shlex.quote", "shlex.join", *(imported & {"quote", "join"})}
+    for field in (node for node in nodes if isinstance(node, ast.FormattedValue)):
+        if any(isinstance(node, ast.Name | ast.Attribute) and ast.unparse(node) in names for node in ast.walk(field)):
+            yield field.lineno
+
+
+def runs_on_older_python(path: Path) -> bool:
+    """Whether it is in one of ruff's per-file targets that use shlex.  Those can't have template strings."""
+    return path.is_relative_to(PRODUCT / "parts/app/release_probe") or path.name == "enter_image.py"
+
+
+def test_no_f_string_quotes_for_the_shell(sources: dict[Path, str]) -> None:
+    """Such a string quotes only the values that its author has thought of."""
+    users = {path: source for path, source in sources.items() if "shlex" in source and not runs_on_older_python(path)}
+    places = [f"{path}:{line}" for path, source in users.items() for line in list_quoting_in_f_strings(source)]
+    assert places == [], 'write sh(t"...")'
+
+
+def test_quoting_in_an_f_string_is_found() -> None:
+    assert list(list_quoting_in_f_strings('from shlex import quote\nf"rm {quote(a)}"\nf"{shlex.join(b)}"')) == [2, 3]
+    assert not list(list_quoting_in_f_strings('from urllib.parse import quote\nf"/{quote(a)}"'))

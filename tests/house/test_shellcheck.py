@@ -24,7 +24,7 @@ FALSE_FINDINGS = (
     ("SC2012", '$(ls -dr "$store"/[0-9]', "a log's name has only digits, and the receiver checks each name"),
     ("SC2013", "/proc/[0-9]*/c", "each line is a process's number or its path in /proc"),
     ("SC2015", "flightmode-worker-*.service 2>/dev/null || true", "any failure means an empty list"),
-    ("SC2015", "{ grep -qxF 'import os, pathlib", "the last command is for a failure of any other"),
+    ("SC2015", "&& systemctl reload flightmode-proxy.service &&", "the last command is for a failure of any other"),
     ("SC2015", "install -m 600 /dev/null /opt/flightmode-app/output.log &&", "the last command is for any failure"),
     ("SC2015", '[ -d "$each" ] && [ ! -L "$each" ]', "all commands before `||` are tests"),
     ("SC2015", "sysctl -q --system || true", "in a container, both commands fail"),
@@ -76,6 +76,7 @@ NOT_READ = {
     "postgres/health/collation_dependent_indexes.py": "SQL",
     "postgres/major_upgrade/find_untrusted_code.py": "SQL",
     "postgres/sql/scram_verifier.py": "a regular expression",
+    "provision/checks/oldest_supported_release.py": "a message",
 }
 """The modules whose strings look like shell and are not rendered, and what these strings are."""
 

@@ -75,9 +75,7 @@ def plan_ufw_rules(wanted: DesiredHost, front: HostFirewalls) -> list[ProvisionS
         return []
     needed = _needed_ufw_rules(wanted, front)
     commands = [
-        sh(
-            t"ufw {['prepend', 'allow'] if rule.startswith('from ') else 'allow'} {rule.split()} comment '{comment:raw}'"
-        )
+        sh(t"ufw {t'prepend ' if rule.startswith('from ') else t''}allow {rule.split()} comment '{comment:raw}'")
         for rule, comment in needed.items()
         if rule not in front.ufw
     ]

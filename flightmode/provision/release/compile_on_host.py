@@ -14,7 +14,6 @@ The unit downloads the toolchain, and removes it however the build ends.  After 
 import asyncio
 import base64
 import re
-import shlex
 import tarfile
 import time
 from collections.abc import Callable
@@ -40,6 +39,7 @@ from flightmode.provision.release.rust_toolchain import (
 )
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteHost
+from flightmode.shell_template import sh
 
 BUILDS = "/var/cache/flightmode-build"
 JOB_MB = 700
@@ -164,15 +164,15 @@ async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: Fli
 
 
 def _render_build_script(builder: BuildHost, profile: str, rust_server: str) -> str:
-    return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
+    return sh(t"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
 export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
-{_SAVE_MEMORY if builder.memory_mb < JOB_MB else ""}
-export RUSTC="$PWD/{TOOLCHAIN}/bin/rustc"
-{render_fetch_toolchain(rust_server, builder.kind.machine)} &&
-    {TOOLCHAIN}/bin/{shlex.join(cargo_argv(profile))} --jobs {builder.max_parallel_jobs} &&
-    cp {" ".join(f"{cargo_output_dir(profile)}/{name}" for name in OUTPUTS)} target/
-printf "\\n{_ENDED}%s\\n" $?
-"""
+{_SAVE_MEMORY if builder.memory_mb < JOB_MB else "":raw}
+export RUSTC="$PWD/{TOOLCHAIN:raw}/bin/rustc"
+{render_fetch_toolchain(rust_server, builder.kind.machine):raw} &&
+    {TOOLCHAIN}/bin/{cargo_argv(profile)} --jobs {builder.max_parallel_jobs} &&
+    cp {[f"{cargo_output_dir(profile)}/{name}" for name in OUTPUTS]} target/
+printf "\\n{_ENDED:raw}%s\\n" $?
+""")
 
 
 def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:

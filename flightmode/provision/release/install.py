@@ -17,6 +17,7 @@ from flightmode.program_files import render_program
 from flightmode.provision.facts.host_facts import COMPLETE
 from flightmode.provision.release.interpreter import ARCHIVE
 from flightmode.provision.release.package_lock import PYTHON
+from flightmode.shell_template import sh
 
 _HELD = 75
 LOCK = "/run/flightmode-release.lock"
@@ -38,7 +39,7 @@ def unpack_command(release: str) -> str:
     wheels have arrived, so that nobody waits for a slow line.
     """
     told = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
-    taken = f"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {shlex.quote(_render_unpack_script(release))}"
+    taken = sh(t"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {_render_unpack_script(release)}")
     return render_program(
         __file__,
         "receive_wheels.sh",

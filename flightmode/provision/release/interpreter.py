@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-from flightmode.errors import RequestWrong, StepFailed, WheelRefused, shell_quote
+from flightmode.errors import RequestWrong, StepFailed, WheelRefused
 from flightmode.provision.release import cache
 from flightmode.provision.release.https_download import download_file
 from flightmode.provision.release.package_lock import PYTHON, LockedPython
+from flightmode.shell_template import sh
 
 MIRROR: Final = "FLIGHTMODE_PYTHON_MIRROR"
 """The variable with the address of a mirror, or with the path of a list of other builds."""
@@ -88,7 +89,7 @@ def _read_list(path: Path) -> dict[str, Interpreter]:
         why = f"can't be read on this machine ({failure.strerror})"
     except AttributeError, KeyError, TypeError, ValueError:
         why = "is not a list of downloads in uv's format, with a `sha256` for each"
-    raise RequestWrong(f"{MIRROR} names {path}, which {why}", hint=f"ls -l {shell_quote(path)}")
+    raise RequestWrong(f"{MIRROR} names {path}, which {why}", hint=sh(t"ls -l {path}"))
 
 
 def _download(interpreter: Interpreter) -> bytes:

@@ -13,7 +13,7 @@ from itertools import product
 from pathlib import Path
 
 import flightmode
-from flightmode.errors import RequestWrong, StepFailed, shell_quote
+from flightmode.errors import RequestWrong, StepFailed
 from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release import cache
@@ -30,6 +30,7 @@ from flightmode.provision.release.read_installed_source import (
     read_source,
 )
 from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, extract_binaries, pack_wheel, unpack_wheel
+from flightmode.shell_template import sh
 
 READY = "FLIGHTMODE_WHEEL"
 """The variable that names a wheel whose binaries the hosts get, so that none has to compile."""
@@ -155,7 +156,7 @@ def _read_prebuilt_binaries(wheel: Path, source: ReleaseSource) -> Binaries:
     except ValueError as wrong:
         why = str(wrong)
     text = f"{READY} names {wheel}, which {why}. Name another wheel, or unset {READY}"
-    raise RequestWrong(text, hint=f"ls -l {shell_quote(wheel)}")
+    raise RequestWrong(text, hint=sh(t"ls -l {wheel}"))
 
 
 def _build_wheel(source: ReleaseSource, binaries: Binaries, machine: str) -> Files:

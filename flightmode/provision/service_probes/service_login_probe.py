@@ -6,7 +6,6 @@ needs only Python's own library, and gets the secrets on its input.
 
 import inspect
 import json
-import shlex
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from enum import StrEnum
@@ -14,9 +13,10 @@ from typing import Final
 
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.provision.service_probes import try_service_logins
+from flightmode.shell_template import sh
 
 PROGRAM: Final = inspect.getsource(try_service_logins)
-COMMAND: Final = f"{RELEASE_PYTHON} -I -c {shlex.quote(PROGRAM)}"
+COMMAND: Final = sh(t"{RELEASE_PYTHON} -I -c {PROGRAM}")
 
 
 class PortProtocol(StrEnum):

@@ -68,7 +68,6 @@ def find_address_conflicts(production: Config, copy: Config) -> list[str]:
 
 def build_facts_script(copy: Config, node: str, names: Iterable[str] = ()) -> str:
     """Return a shell script that prints the facts of `SpareFacts`.  It resolves `names`."""
-    data = shlex.quote(str(locations_of(copy, node).data_dir))
     return render_program(
         __file__,
         "spare_facts.sh",
@@ -78,7 +77,7 @@ def build_facts_script(copy: Config, node: str, names: Iterable[str] = ()) -> st
         state=STATE,
         paths_of_parts=" ".join(_OF_PARTS),
         units_dir=UNITS,
-        data=data,
+        data=shlex.quote(str(locations_of(copy, node).data_dir)),
         servers=_SERVERS,
         mark=MARK,
     )

@@ -52,7 +52,7 @@ def read_local_secrets(cluster_dir: ClusterDir) -> set[str]:
                     found |= extract_secrets("", Path(each.source).read_bytes())
     except OSError as wrong:
         text = f"{wrong.filename} can't be read, so its secrets can't be removed: {wrong.strerror}"
-        raise BundleUnsafe(text, hint=sh(t"ls -ld {wrong.filename}")) from None
+        raise BundleUnsafe(text, hint=sh(t"ls -ld {wrong.filename or home}")) from None
     return found
 
 
