@@ -6,7 +6,6 @@ kernel needs a reboot.
 
 import asyncio
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -60,8 +59,8 @@ def render_stale_units_script(units: Sequence[str]) -> str:
         __file__,
         "list_stale_units.sh",
         define_pids_of=PIDS_OF,
-        replaced_file=shlex.quote(REPLACED_FILE),
-        units=shlex.join(units),
+        replaced_file=REPLACED_FILE,
+        units=list(units),
     )
 
 

@@ -8,7 +8,6 @@ import asyncio
 import re
 import tarfile
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 from flightmode.errors import WitnessWalUnavailable
@@ -67,9 +66,7 @@ def _render_pack(store_dir: Path) -> str:
 
     The earlier ones count too: a new term's log is empty at first, and then has to catch up.
     """
-    return render_program(
-        __file__, "pack_witness_store.sh", state_dir=quote(str(store_dir.parent)), ten_digits="[0-9]" * 10
-    )
+    return render_program(__file__, "pack_witness_store.sh", state_dir=store_dir.parent, ten_digits="[0-9]" * 10)
 
 
 async def _stream_files(witness: SshHost, pack: str, primary: SshHost, draft: str, most_bytes: int) -> tuple[int, bool]:

@@ -1,5 +1,5 @@
 ## Names each unit that runs replaced files.  It exits if it can't tell.
-@define_pids_of@
+@define_pids_of:raw@
 old=@replaced_file@
 unknown() { echo "it is unknown whether $unit runs replaced files: $1" >&2; exit 1; }
 for unit in @units@; do

@@ -2,7 +2,7 @@
 set -e
 [ -e @data@ ] || exit 0
 real=$(realpath @data@)
-@define_probe_functions@
+@define_probe_functions:raw@
 for home in /etc/postgresql/*/*; do
     [ -e "$home/postgresql.conf" ] || continue
     ! read_file "$home/start.conf" 2>/dev/null | grep -qE '^[[:space:]]*disabled' || continue
@@ -17,4 +17,4 @@ for process in /proc/[0-9]*; do
         exit 1
     fi
 done
-@rename_data@
+@rename_data:raw@

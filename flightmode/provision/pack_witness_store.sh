@@ -3,7 +3,7 @@ export LC_ALL=C
 cd @state_dir@ 2>/dev/null || exec tar -cf - -T /dev/null
 for lines in 1p '2,$p'; do
     for store in wal $(ls -dr wal.of-* 2>/dev/null); do
-        for log in $(ls -dr "$store"/@ten_digits@ 2>/dev/null | sed -n "$lines"); do
+        for log in $(ls -dr "$store"/@ten_digits:raw@ 2>/dev/null | sed -n "$lines"); do
             printf '%s\n' "$log/header.json" "$log"/*.pieces
         done
     done

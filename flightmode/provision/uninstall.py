@@ -5,9 +5,7 @@ Anything that may be a copy of data is kept, including directories that were set
 nobody would expire it any more.
 """
 
-import shlex
 from collections.abc import Collection
-from shlex import quote
 
 from flightmode.machine.pending_update_queries import STALE
 from flightmode.machine.update_turn import LEFT_BEHIND
@@ -145,7 +143,7 @@ def stop_units_command(units: tuple[str, ...]) -> str:
 
     A missing unit counts as stopped, because a host may be only half set up.
     """
-    return render_program(__file__, "stop_units.sh", units=shlex.join(units))
+    return render_program(__file__, "stop_units.sh", units=list(units))
 
 
 def move_data_aside_command(data_dir: str, user: str) -> str:
@@ -159,7 +157,7 @@ def move_data_aside_command(data_dir: str, user: str) -> str:
     return render_program(
         __file__,
         "move_data_aside.sh",
-        data=quote(data_dir),
+        data=data_dir,
         define_probe_functions=render_probe_functions(user),
         rename_data=render_in_data_parent(data_dir, user, rename),
     )

@@ -55,15 +55,23 @@ def test_each_file_is_packaged_and_gets_exactly_its_values(sources: dict[Path, s
             match node:
                 case ast.Call(func=ast.Name(id="render_program"), args=[_, name], keywords=values):
                     file = path.with_name(ast.literal_eval(name))
-                    wanted = {each.partition(".")[0] for each in PLACEHOLDER.findall(file.read_text())}
+                    wanted = {re.split("[.:]", name)[0] for name in PLACEHOLDER.findall(file.read_text())}
                     assert {each.arg for each in values} == wanted, file
                     used.add(file)
     patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-data"]["flightmode"]
     assert used == {path for pattern in patterns if pattern.endswith((".sh", ".lua")) for path in PRODUCT.glob(pattern)}
 
 
-def test_a_value_arrives_as_it_is_and_a_note_does_not(tmp_path: Path) -> None:
-    (tmp_path / "a.sh").write_text('## A note.\n# Sent.\necho @word@@path.name@ "$@" ${1##*/} pg@$v\n')
+def test_a_value_is_quoted_unless_the_file_says_raw(tmp_path: Path) -> None:
+    (tmp_path / "a.sh").write_text('@code:raw@ @code@ @words@ "@size:d@ MB"')
+    rendered = render_program(str(tmp_path / "a.py"), "a.sh", code="ls -l", words=["a b", "c"], size=3)
+    assert rendered == "ls -l 'ls -l' 'a b' c \"3 MB\""
+    with pytest.raises(TypeError, match="size"):
+        render_program(str(tmp_path / "a.py"), "a.sh", code="ls", words=[], size="$(date)")
+
+
+def test_raw_code_arrives_as_it_is_and_a_note_does_not(tmp_path: Path) -> None:
+    (tmp_path / "a.sh").write_text('## A note.\n# Sent.\necho @word:raw@@path.name@ "$@" ${1##*/} pg@$v\n')
     rendered = render_program(str(tmp_path / "a.py"), "a.sh", word="@path@\\1\n## x\n", path=Path("/b"))
     assert rendered == '# Sent.\necho @path@\\1\n## x\nb "$@" ${1##*/} pg@$v'
     with pytest.raises(AttributeError, match="word"):

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.program_files import PLACEHOLDER
+
 PRODUCT = Path(__file__).parents[2] / "flightmode"
 VALUE = "\0"
 """Stands for a placeholder whose value gets quoted."""
@@ -71,6 +73,14 @@ def test_no_value_of_a_template_stands_where_quoting_fails(sources: dict[Path, s
     callers = {path: source for path, source in sources.items() if _SH_CALL.search(source)}
     places = [f"{path}:{line}" for path, source in callers.items() for line in list_misplaced_values(source)]
     assert places == [], "close the quotes before the placeholder"
+
+
+def test_no_value_of_a_program_file_stands_where_quoting_fails() -> None:
+    def outline(path: Path) -> str:
+        script = re.sub(r"(?m)^ *##.*\n", "", path.read_text())
+        return PLACEHOLDER.sub(lambda placeholder: "code" if ":" in placeholder[1] else VALUE, script)
+
+    assert [path for path in PRODUCT.rglob("*.sh") if has_misplaced_value(outline(path))] == []
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ reboot changes that (`start_guard_step`):
 """
 
 import os.path
-from shlex import join, quote
+from shlex import join
 
 from flightmode.config import Config, locations_of
 from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write
@@ -166,7 +166,7 @@ ExecStopPost=/bin/sh {_ROOM}/script back
 TimeoutStartSec={forth_s + 30}
 TimeoutStopSec={_RETURNS_WITHIN_S + 300}
 """
-    command = render_program(__file__, "start_cutover.sh", room=_ROOM, unit_text=quote(unit), adoption=ADOPTION)
+    command = render_program(__file__, "start_cutover.sh", room=_ROOM, unit_text=unit, adoption=ADOPTION)
     return [
         trial_start_step(config, wanted, old),
         # A first primary also waits for the others to say that they have no data.
@@ -194,19 +194,19 @@ def render_cutover_script(config: Config, wanted: DesiredHost, old: DebianCluste
     return render_program(
         __file__,
         "cutover.sh",
-        old_unit=quote(old.unit_name),
-        cluster=quote(f"{old.major}/{old.name}"),
-        start_conf=quote(start_conf_path(old)),
-        data_dir=quote(wanted.data_dir),
-        log=quote(str(places.postgres_log)),
+        old_unit=old.unit_name,
+        cluster=f"{old.major}/{old.name}",
+        start_conf=start_conf_path(old),
+        data_dir=wanted.data_dir,
+        log=places.postgres_log,
         psql=asks,
         psql_options=_ASKED,
         our_server=ours,
-        user=quote(settings.user),
+        user=settings.user,
         debian_may_start=_render_debian_may_start(wanted, old),
         standby_may_lead=_render_standby_may_lead(wanted),
         disable_autostart=_render_disable_autostart(old),
-        drop_ins=" ".join(map(quote, _drop_in_paths(old))),
+        drop_ins=_drop_in_paths(old),
         room=_ROOM,
         hba=HBA,
         open_line=OPEN,

@@ -4,20 +4,20 @@ cluster=@cluster@
 start=@start_conf@
 data=@data_dir@
 log=@log@
-theirs() { timeout "$1" @psql@ --cluster "$cluster" @psql_options@ "$2" </dev/null; }
-ours() { timeout 5 @psql@ @our_server@ @psql_options@ "$1" </dev/null 2>/dev/null; }
+theirs() { timeout "$1" @psql:raw@ --cluster "$cluster" @psql_options:raw@ "$2" </dev/null; }
+ours() { timeout 5 @psql:raw@ @our_server:raw@ @psql_options:raw@ "$1" </dev/null 2>/dev/null; }
 as_postgres() { (cd / && runuser -u @user@ -- "$@"); }
-is_ours() { ! { @debian_may_start@; }; }
-is_bound() { @standby_may_lead@; }
+is_ours() { ! { @debian_may_start:raw@; }; }
+is_bound() { @standby_may_lead:raw@; }
 becomes_ours() {
-    @disable_autostart@
+    @disable_autostart:raw@
 }
 forget() { rm -f @drop_ins@; }
 
 now_s() { cut -d. -f1 /proc/uptime; }
 fails() { echo "$1" > @room@/said; exit 1; }
 serves() {
-    [ "$(as_postgres head -n 1 "$data/@hba@" 2>/dev/null)" = "@open_line@" ] &&
+    [ "$(as_postgres head -n 1 "$data/@hba:raw@" 2>/dev/null)" = "@open_line:raw@" ] &&
         [ "$(ours 'SELECT pg_catalog.pg_is_in_recovery()')" = f ]
 }
 forth() {
@@ -27,16 +27,16 @@ forth() {
     # What is written now need not be written while nobody serves.
     for _ in 1 2; do
         theirs @writes_within_s@ CHECKPOINT
-        [ $? != 124 ] || fails "its CHECKPOINT takes longer than @writes_within_s@ s"
+        [ $? != 124 ] || fails "its CHECKPOINT takes longer than @writes_within_s:d@ s"
     done
     touch @trial@
     timeout @stops_within_s@ systemctl stop "$old" ||
-        fails "$old did not stop within @stops_within_s@ s"
+        fails "$old did not stop within @stops_within_s:d@ s"
     until_s=$(($(now_s) + @serves_within_s@))
     # It would wait for etcd, however long that takes.
     systemctl start --no-block @fence@ @agent@
     until serves; do
-        [ "$(now_s)" -lt $until_s ] || fails "Flightmode did not serve within @serves_within_s@ s"
+        [ "$(now_s)" -lt $until_s ] || fails "Flightmode did not serve within @serves_within_s:d@ s"
         sleep 0.2
     done
     becomes_ours

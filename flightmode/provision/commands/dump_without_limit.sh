@@ -11,7 +11,7 @@ query="SELECT pid FROM pg_stat_activity WHERE application_name = '$name' AND use
     while kill -0 $$ && backend=$(psql -XqAtw -c "$query") && [ -z "$backend" ]; do
         sleep 0.05
     done 2>/dev/null
-    [ -z "$backend" ] || psql -Xqw -c "@lift_backend@"
+    [ -z "$backend" ] || psql -Xqw -c "@lift_backend:raw@"
     exec cat "$directory/dump"
 } &
 reader=$!

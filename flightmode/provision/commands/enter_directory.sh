@@ -2,7 +2,7 @@
 path=@path@ owner=@user@
 check_owner() {
     [ -z "$linked" ] || [ "$(stat -c %U .)" = "$owner" ] ||
-        { printf '%s\n' "@refusal@" >&2; exit 1; }
+        { printf '%s\n' "@refusal:raw@" >&2; exit 1; }
 }
 umask 022; cd /; linked=; rest=$path/
 while rest=${rest#*/}; [ -n "$rest" ]; do

@@ -68,8 +68,8 @@ def pg_dump_command(config: Config, node: str, database: str, encoding: str) -> 
     return render_program(
         __file__,
         "dump_without_limit.sh",
-        variables=shlex.join(f"{name}={value}" for name, value in variables.items()),
-        pg_dump=shlex.join((program, *options)),
+        variables=[f"{name}={value}" for name, value in variables.items()],
+        pg_dump=(program, *options),
         lift_backend=build_lift_statement("$backend"),
     )
 

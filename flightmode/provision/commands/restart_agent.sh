@@ -1,5 +1,5 @@
 ## Restarts the agent, with a stand-in meanwhile.
-@define_functions@
+@define_functions:raw@
 if ! is LoadState loaded; then
     systemctl restart "$agent"
     exit

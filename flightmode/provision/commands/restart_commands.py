@@ -1,7 +1,5 @@
 """Shell commands that reload PostgreSQL, or replace the agent or the proxy as they serve.  Pure."""
 
-from shlex import quote
-
 from flightmode.program_files import render_program
 from flightmode.provision.commands.symlink_safe_commands import render_as_user
 from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, DesiredHost
@@ -43,8 +41,8 @@ def restart_agent_command() -> str:
         most_tries=_ASKS_S * 5,
         not_yet=NOT_YET,
         comes_within_s=_COMES_WITHIN_S,
-        wait_for_agent=quote(comes),
-        late_message=quote(late),
+        wait_for_agent=comes,
+        late_message=late,
     )
 
 

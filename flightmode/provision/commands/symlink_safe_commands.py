@@ -2,7 +2,7 @@
 
 import os.path
 from pathlib import PurePosixPath
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.program_files import render_program
@@ -25,7 +25,7 @@ def render_probe_functions(user: str) -> str:
     - `read_file PATH` prints a file by the same rule.
     """
     theirs = t"-maxdepth 0 '(' -user {user} -o -group {user} -perm -020 ')'"
-    return render_program(__file__, "probe_functions.sh", user_can_change=sh(theirs), user=quote(user))
+    return render_program(__file__, "probe_functions.sh", user_can_change=theirs, user=user)
 
 
 def render_enter_directory(path: str, user: str) -> str:
@@ -35,7 +35,7 @@ def render_enter_directory(path: str, user: str) -> str:
     they work only in directories of `user`.  What follows must use relative paths.
     """
     told = "$path leads through a link to a directory that $owner does not own: check that link"
-    return render_program(__file__, "enter_directory.sh", path=quote(path), user=quote(user), refusal=told)
+    return render_program(__file__, "enter_directory.sh", path=path, user=user, refusal=told)
 
 
 def render_in_data_parent(data_dir: str, user: str, script: str) -> str:

@@ -217,12 +217,12 @@ def render_core_script(wanted: DesiredHost, of_parts: str) -> str:
         complete=COMPLETE,
         probe_processes=probe_process_releases.render_process_probe(wanted),
         probe_disks=render_disk_probe(wanted),
-        packages=shlex.join((*wanted.packages, *CLOCKS)),
+        packages=(*wanted.packages, *CLOCKS),
         probe_files=render_file_probe(_paths_to_probe(wanted)),
         app_edited=APP_EDITED,
         probe_units=render_unit_probe([*wanted.units, *wanted.masked, nat.UNIT]),
-        ports=shlex.join(str(port) for port in wanted.ports),
-        kernel_settings=shlex.join(wanted.kernel),
+        ports=list(wanted.ports),
+        kernel_settings=list(wanted.kernel),
         congestion=CONGESTION,
         has_bbr=_HAS_BBR,
         probe_debian_clusters=_DEBIAN_CLUSTERS,
@@ -265,7 +265,7 @@ def render_disk_probe(wanted: DesiredHost) -> str:
     The worse one counts.  Only a new machine is judged by its fsync time.
     """
     data = wanted.data_dir or "/var/lib"
-    return render_program(__file__, "probe_disks.sh", data=shlex.quote(data), current=CURRENT, complete=COMPLETE)
+    return render_program(__file__, "probe_disks.sh", data=data, current=CURRENT, complete=COMPLETE)
 
 
 def parse_fsync_ms(answer: str) -> float:

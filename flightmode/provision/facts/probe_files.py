@@ -1,6 +1,5 @@
 """The lines of a host's facts script that look at files.  Pure."""
 
-import shlex
 from collections.abc import Iterable
 
 from flightmode.program_files import render_program
@@ -17,6 +16,6 @@ def render_file_probe(paths: Iterable[str]) -> str:
     return render_program(
         __file__,
         "probe_files.sh",
-        paths=shlex.join(paths),
-        hash_unlinked_files=shlex.join(module_source_argv(hash_unlinked_files)),
+        paths=list(paths),
+        hash_unlinked_files=module_source_argv(hash_unlinked_files),
     )

@@ -1,6 +1,5 @@
 """Asks a host which release each process runs: a read-only script, and its parser.  Pure."""
 
-import shlex
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
@@ -59,9 +58,13 @@ def render_process_probe(wanted: DesiredHost) -> str:
 
 def render_units_probe(names: Iterable[str]) -> str:
     """The same for these units."""
-    units = shlex.join(names)
     return render_program(
-        __file__, "probe_process_releases.sh", define_pids_of=PIDS_OF, current=CURRENT, units=units, releases=RELEASES
+        __file__,
+        "probe_process_releases.sh",
+        define_pids_of=PIDS_OF,
+        current=CURRENT,
+        units=list(names),
+        releases=RELEASES,
     )
 
 

@@ -1,5 +1,5 @@
 ## Prints a line for each process of Flightmode.
-@define_pids_of@
+@define_pids_of:raw@
 echo "installed $(readlink @current@)"
 for unit in @units@; do
     pids_of "$unit" || { echo "unknown $unit"; continue; }

@@ -1,6 +1,5 @@
 """The lines of a host's facts script that ask systemd about units.  Pure."""
 
-import shlex
 from collections.abc import Iterable
 
 from flightmode.program_files import render_program
@@ -13,5 +12,5 @@ def render_unit_probe(units: Iterable[str]) -> str:
     process in the same unit.  Each `provision` waits for this, so it asks about all units at once.
     A unit that is missing from those answers is asked about by itself.
     """
-    names = shlex.join(units)
+    names = list(units)
     return render_program(__file__, "probe_units.sh", names=names)

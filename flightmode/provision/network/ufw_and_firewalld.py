@@ -45,7 +45,7 @@ class HostFirewalls:
 def render_firewall_probe(wanted: DesiredHost) -> str:
     """A shell script that prints what `HostFirewalls` holds, and changes nothing."""
     names = dict.fromkeys(source for _, source, _, _ in _list_allowed_traffic(wanted) if _is_hostname(source))
-    return render_program(__file__, "probe_firewalls.sh", ufw=UFW, names=shlex.join(names), firewalld=FIREWALLD)
+    return render_program(__file__, "probe_firewalls.sh", ufw=UFW, names=list(names), firewalld=FIREWALLD)
 
 
 def parse_firewall_probe(answer: str) -> HostFirewalls:
@@ -75,7 +75,7 @@ def plan_ufw_rules(wanted: DesiredHost, front: HostFirewalls) -> list[ProvisionS
         return []
     needed = _needed_ufw_rules(wanted, front)
     commands = [
-        sh(t"ufw {t'prepend ' if rule.startswith('from ') else t''}allow {rule.split()} comment '{comment:raw}'")
+        sh(t"ufw {'prepend ' if rule.startswith('from ') else '':raw}allow {rule.split()} comment '{comment:raw}'")
         for rule, comment in needed.items()
         if rule not in front.ufw
     ]

@@ -7,7 +7,6 @@ The packages' own scripts need no file: they restart only their own units, which
 """
 
 import os.path
-import shlex
 from dataclasses import replace
 from typing import Final
 
@@ -82,14 +81,14 @@ def render_post_apt_hook(host: DesiredHost) -> str:
     Only root can see that.  The steward reads the note, and reports the processes that still run.
     First the script rebuilds the proxy's library, if PostgreSQL has a new minor version.
     """
-    services = shlex.join(each for each in host.units if each.endswith(".service"))
+    services = [unit for unit in host.units if unit.endswith(".service")]
     rebuild = render_with_builder("install", host, 'echo "To try again: flightmode provision"')
     script = render_program(
         __file__,
         "post_apt_hook.sh",
         rebuild=rebuild,
         services=services,
-        replaced_file=shlex.quote(REPLACED_FILE),
+        replaced_file=REPLACED_FILE,
         stale=STALE,
     )
     return f"{script}\n"

@@ -5,6 +5,6 @@ draft=$(mktemp @releases@/.coming.XXXXXX)
 cat > "$draft"
 [ "$(stat -c %s "$draft")" -eq @size_bytes@ ]
 chmod 644 "$draft"
-@get_compiler@
-@move_draft_into_place@
-@run_builder@
+@get_compiler:raw@
+@move_draft_into_place:raw@
+@run_builder:raw@

@@ -30,13 +30,13 @@ if [ -n "$lacking" ] && ! get indextargets --no-release-info | grep -qx "Release
     write() {
         to=$etc/$1; shift
         printf '%s\n' '# Made by flightmode provision.' "$@" > "$to~"
-        chmod 644 "$to~"; @move_draft_into_place@
+        chmod 644 "$to~"; @move_draft_into_place:raw@
     }
     write @pin@ 'Package: *' "Pin: release n=$suite" 'Pin-Priority: 100' '' \
-        'Package: @taken@' "Pin: release n=$suite" 'Pin-Priority: 500'
-    write @source@ 'Types: deb' 'URIs: @address@' "Suites: $suite" \
+        'Package: @taken:raw@' "Pin: release n=$suite" 'Pin-Priority: 500'
+    write @source@ 'Types: deb' 'URIs: @address:raw@' "Suites: $suite" \
         'Components: main' "Signed-By: $key"
-    echo '@added@'
+    echo '@added:raw@'
     look
 fi
 if [ -n "$lacking" ]; then

@@ -5,7 +5,6 @@ PostgreSQL project's repository, with the copy of its key that the distribution 
 The trial and the installation run the same script, so they decide alike.
 """
 
-import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -132,7 +131,7 @@ def _render_shared_apt_script(needs: RequiredPackages) -> str:
         "install_packages.sh",
         backrest=PROGRAM,
         least_backrest=needs.backrest,
-        packages=shlex.join(needs.packages),
+        packages=needs.packages,
         move_draft_into_place=render_durable_move('"$to~"', '"$to"'),
         pin=_PIN,
         taken=_TAKEN,

@@ -16,11 +16,11 @@ Dir::Etc::PreferencesParts "$etc/preferences.d";
 END
 get() { apt-get -c "$etc/apt.conf" "$@"; }
 policy() { apt-cache -c "$etc/apt.conf" policy "$@"; }
-update() { get @update@; }
+update() { get @update:raw@; }
 fetch_key() {
-    get download -q @package_with_key@ 2>/dev/null
+    get download -q @package_with_key:raw@ 2>/dev/null
     for each in ./*.deb; do dpkg-deb -x "$each" unpacked; done
     keys=$etc/unpacked@keys@
 }
 keys=@keys@ dry=--simulate
-@install_packages@
+@install_packages:raw@

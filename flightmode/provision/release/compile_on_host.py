@@ -199,7 +199,7 @@ def _start_build_command(builder: BuildHost, home: str, unit: str) -> str:
         open_cache=render_open_cache(home),
         write_removal_at_boot=render_durable_write(print_rules, _AT_BOOT),
         home=home,
-        outputs=" ".join(f"target/{name}" for name in OUTPUTS),
+        outputs=[f"target/{name}" for name in OUTPUTS],
         lend_swap=render_lend_swap() if builder.lacks_swap else "",
         systemd_run=render_systemd_run(f"{home}/log", *properties),
         unit=unit,

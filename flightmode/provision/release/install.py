@@ -4,8 +4,6 @@ A run may be interrupted anywhere.  After a lost connection its command keeps ru
 and after a power loss a file may exist without its content.  Two operators may also run it at once.
 """
 
-import shlex
-
 from flightmode.model.hosts.durable_shell import (
     render_durable_move,
     render_durable_write,
@@ -48,7 +46,7 @@ def unpack_command(release: str) -> str:
         comes_within_s=COMES_WITHIN_S,
         install_under_lock=taken,
         held=_HELD,
-        held_message=shlex.quote(told),
+        held_message=told,
     )
 
 

@@ -2,42 +2,42 @@
 set -e
 umask 022
 whole() {
-    [ -e "$1/@complete@" ] && "$1/bin/python3" -I -c "import flightmode" 2>/dev/null
+    [ -e "$1/@complete:raw@" ] && "$1/bin/python3" -I -c "import flightmode" 2>/dev/null
 }
 remove() {
-    [ ! -e "$1/@complete@" ] || { rm "$1/@complete@" && @flush_removed_mark@; }
+    [ ! -e "$1/@complete:raw@" ] || { rm "$1/@complete:raw@" && @flush_removed_mark:raw@; }
     rm -rf "$1"
 }
 home=@releases@/@release@
 now=$(readlink @current@ || true)
-if [ "$now" = "$home" ] || [ "$now" = "$home@again@" ]; then
+if [ "$now" = "$home" ] || [ "$now" = "$home@again:raw@" ]; then
     ! whole "$now" || exit 0
-    [ "$now" != "$home" ] || home="$home@again@"
+    [ "$now" != "$home" ] || home="$home@again:raw@"
 fi
 if ! whole "$home"; then
     remove "$home"
     mkdir "$home"
-    tar -xzf "$0/@interpreter@" -C "$home" --no-same-owner --no-same-permissions \
+    tar -xzf "$0/@interpreter:raw@" -C "$home" --no-same-owner --no-same-permissions \
         --exclude=python/include --exclude=python/share
     ## The services can't write bytecode here, and a process that compiles its imports keeps that memory.
     "$home/python/bin/python3" -I -m compileall -q -x '/(site-packages|test|idlelib|tkinter|turtledemo)/' \
-        "$home/python/lib/python@python@" >&2
+        "$home/python/lib/python@python:raw@" >&2
     "$home/python/bin/python3" -I -m venv "$home"
     PIP_CONFIG_FILE=/dev/null "$home/bin/pip" install --isolated --quiet --no-index \
         --no-cache-dir --disable-pip-version-check --pre --find-links "$0" flightmode
     "$home/bin/python3" -I -c "import flightmode._native"
     "$home/bin/flightmode-fence" --version >/dev/null
     "$home/bin/flightmode-wal" --help >/dev/null
-    @flush_home@
-    @mark_as_complete@
+    @flush_home:raw@
+    @mark_as_complete:raw@
 fi
 # The switch comes last: nothing repeats this script after it.
 ln -sfn @current@/bin/flightmode /usr/local/bin/flightmode
-@flush_command_link@
+@flush_command_link:raw@
 ln -sfn "$home" @releases@/.next
-@make_next_current@
+@make_next_current:raw@
 used=$(cat /proc/[0-9]*/cmdline /proc/[0-9]*/maps 2>/dev/null | tr '\0' '\n' |
-    grep -aoE '@releases@/[^/ ]+' | sort -u)
+    grep -aoE '@releases:raw@/[^/ ]+' | sort -u)
 for other in @releases@/*; do
     [ -d "$other/bin" ] || [ -d "$other/python" ] || continue
     [ -L "$other" ] || [ "$other" = "$home" ] || [ "$other" = "$now" ] ||

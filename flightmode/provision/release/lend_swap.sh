@@ -1,6 +1,6 @@
 ## Adds a swap file until the build ends.
 remove_swap_later() {
-    systemd-run --quiet --collect --unit=@unit@ --property=OOMPolicy=continue /bin/sh -c '@remove@'
+    systemd-run --quiet --collect --unit=@unit@ --property=OOMPolicy=continue /bin/sh -c '@remove:raw@'
 }
 add_swap() {
     install -m 600 /dev/null @swap_file@ || return
@@ -11,8 +11,8 @@ trap remove_swap_later EXIT
 trap 'exit 1' HUP INT PIPE TERM
 systemctl stop @unit@ 2>/dev/null || true
 mkdir -p /etc/tmpfiles.d
-@write_removal_at_boot@
-grep -lsxZ max @limits@ | grep -zv /flightmode-build- >> @lowered@ || true
+@write_removal_at_boot:raw@
+grep -lsxZ max @limits:raw@ | grep -zv /flightmode-build- >> @lowered@ || true
 echo 0 | xargs -0 -a @lowered@ tee >/dev/null 2>&1 || true
 if rm -f @swap_file@ 2>/dev/null && ! add_swap; then
     echo "it has little free memory, and can't use a swap file. Install Flightmode from its wheels, or add memory" >&2

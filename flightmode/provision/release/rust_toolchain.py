@@ -2,7 +2,6 @@
 
 import os
 import re
-import shlex
 import tomllib
 from pathlib import Path
 from typing import Final
@@ -44,7 +43,7 @@ def render_fetch_toolchain(server: str, machine: str) -> str:
         __file__,
         "fetch_toolchain.sh",
         toolchain=TOOLCHAIN,
-        urls_and_hashes=shlex.join(words),
+        urls_and_hashes=words,
         download_failed=DOWNLOAD_FAILED,
         hash_differs=HASH_DIFFERS,
     )

@@ -51,7 +51,7 @@ def render_service_check(config: Config, wanted: DesiredHost) -> str:
     if wanted.has_proxy:
         lines.append(
             sh(
-                t"said=$(timeout 10 {RELEASE_PYTHON} -c {render_proxy_probe(config)} 2>&1) || "
+                t"said=$(timeout 10 {RELEASE_PYTHON:raw} -c {render_proxy_probe(config)} 2>&1) || "
                 t'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
             )
         )
@@ -94,7 +94,7 @@ def login_test_command(config: Config, role: str) -> str:
     names = [name for name in owned if name in served or (config.proxy.hba and not served)]
     dbname = [*names, *served, "postgres"][0]
     where = {"host": proxy_host(config), "port": config.proxy.port, "dbname": dbname, "user": role}
-    return sh(t"{RELEASE_PYTHON} -c {[inspect.getsource(try_proxy_login), json.dumps(where)]}")
+    return sh(t"{RELEASE_PYTHON:raw} -c {[inspect.getsource(try_proxy_login), json.dumps(where)]}")
 
 
 def parse_service_problems(answer: str) -> tuple[str, ...]:

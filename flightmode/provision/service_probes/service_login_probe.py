@@ -16,7 +16,7 @@ from flightmode.provision.service_probes import try_service_logins
 from flightmode.shell_template import sh
 
 PROGRAM: Final = inspect.getsource(try_service_logins)
-COMMAND: Final = sh(t"{RELEASE_PYTHON} -I -c {PROGRAM}")
+COMMAND: Final = sh(t"{RELEASE_PYTHON:raw} -I -c {PROGRAM}")
 
 
 class PortProtocol(StrEnum):

@@ -10,7 +10,7 @@ loaded=$(systemctl show --property=User --value @proxy@ 2>/dev/null)
 [ "$loaded" = "$former" ] || (cd "$dir" 2>/dev/null &&
     [ "$(stat -c "%F %U" @socket@ 2>/dev/null)" = "socket $former" ] && chown -h "$user" @socket@)
 if ! is_writable && former_may -w "$dir" -a -x "$dir"; then
-    (@enter_directory@
+    (@enter_directory:raw@
     (while cd -P .. && [ "$PWD" != / ]; do
         user_may -x . || { former_may -x . && allow 1; } || exit 1
     done) || exit 1

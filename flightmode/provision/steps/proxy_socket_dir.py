@@ -14,7 +14,6 @@ import tomllib
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from shlex import quote
 
 from flightmode.config import Config, locations_of
 from flightmode.config.derived.proxy_socket import SOCKET_DIR, SOCKET_PATH_BYTES, unix_socket_path
@@ -113,9 +112,9 @@ def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = 
     script = render_program(
         __file__,
         "proxy_socket_dir.sh",
-        former=quote(former),
-        directory=quote(str(socket.parent)),
-        user=quote(user),
+        former=former,
+        directory=socket.parent,
+        user=user,
         default_dir=SOCKET_DIR,
         group=group,
         too_long=too_long,
@@ -136,9 +135,9 @@ def _render_access_grant(socket: Path, former: str) -> str:
     script = render_program(
         __file__,
         "grant_socket_dir.sh",
-        acl_program=quote(inspect.getsource(directory_acl)),
+        acl_program=inspect.getsource(directory_acl),
         proxy=PROXY,
-        socket=quote(f"./{socket.name}"),
+        socket=f"./{socket.name}",
         enter_directory=render_enter_directory(str(socket.parent), former),
     )
     return f"{script}\n"

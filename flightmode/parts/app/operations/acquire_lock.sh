@@ -4,7 +4,7 @@ install -d -m 755 @at.deploy_dir@
 exec 8>@at.deploy_dir@/taking
 flock 8
 if [ -s @at.lock_owner_file@ ] && read -r token pid who < @at.lock_owner_file@ && [ -d "/proc/$pid" ] &&
-    [ $(($(date +%s) - $(stat -c %Y @at.lock_owner_file@))) -lt @lease_s@ ] && ! @is_superseded@; then
+    [ $(($(date +%s) - $(stat -c %Y @at.lock_owner_file@))) -lt @lease_s@ ] && ! @is_superseded:raw@; then
     printf '%s\n' "$who"
     exit @busy@
 fi

@@ -2,10 +2,10 @@
 set -e
 tar -xzf @at.archives_dir@/@release@
 python=$(cat @at.last_python_file@)
-@install_packages@
+@install_packages:raw@
 earlier=@at.current_link@
 if grep -qsxF "$(basename "$(readlink $earlier)")" @at.distrusted_releases_file@; then earlier=/nonexistent; fi
-@compile_packages@
+@compile_packages:raw@
 (cd -P @project@ && @build_command@)
 # `app.build` may have written or moved modules.
-@compile_project@
+@compile_project:raw@

@@ -7,7 +7,7 @@ import zipfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from shlex import join, quote
+from shlex import join
 from typing import Final
 
 from flightmode.config import Config
@@ -70,7 +70,7 @@ def inspect_machine(config: Config) -> str:
     units = [f"{UNITS}/{each}" for each in list_app_units(config)]
     needed = [at.run_script, *units] if config.app.command else []
     inspect_workers = INSPECT_WORKERS if at == PRODUCTION else ""
-    return render_program(__file__, "inspect_machine.sh", needed=join(needed), at=at, inspect_workers=inspect_workers)
+    return render_program(__file__, "inspect_machine.sh", needed=needed, at=at, inspect_workers=inspect_workers)
 
 
 def hash_archives(at: AppInstance) -> str:
@@ -98,7 +98,7 @@ def prune_releases(at: AppInstance, keep: Iterable[str]) -> str:
         __file__,
         "prune_releases.sh",
         at=at,
-        keep=join(keep),
+        keep=list(keep),
         prune_pythons=prune_pythons(at.root, at.built_markers_dir),
     )
 
@@ -178,8 +178,8 @@ def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
         release=release,
         install_packages=install_packages(at.root, plan),
         compile_packages=compile_modules("$earlier", ".venv"),
-        project=quote(f"./{plan.directory if plan else ''}"),
-        build_command=join(wrap_command(config.app.build)),
+        project=f"./{plan.directory if plan else ''}",
+        build_command=wrap_command(config.app.build),
         compile_project=compile_modules("$earlier", "."),
     )
 
@@ -259,7 +259,7 @@ def run_in_sandbox(
     return render_program(
         __file__,
         "run_in_sandbox.sh",
-        script=quote(script),
+        script=script,
         file=file,
         log=log,
         systemd_run=join_with_release(at, release, words, f"sh {file}"),

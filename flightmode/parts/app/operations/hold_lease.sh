@@ -1,6 +1,6 @@
 ## For bash.  Stores the command of `flightmode run`, and follows orders until they stop coming.
 set -e
-if ! @is_kept@; then
+if ! @is_kept:raw@; then
     echo "a deploy has just changed the release"
     exit 1
 fi
@@ -15,7 +15,7 @@ while read -r -t @lease_s@ order; do
         @interrupt@) systemctl kill --signal=INT @run.unit@ ;;
         @report@)
             systemctl stop @run.unit@ 2>/dev/null || :
-            echo "@outcome@$(head -c 20 status)"
+            echo "@outcome:raw@$(head -c 20 status)"
             exit ;;
     esac
 done

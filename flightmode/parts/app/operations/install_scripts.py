@@ -6,7 +6,7 @@ uv nor anything that uv has downloaded.
 
 import json
 from collections.abc import Mapping
-from shlex import join, quote, split
+from shlex import split
 from typing import Final
 
 from packaging.specifiers import SpecifierSet
@@ -77,8 +77,8 @@ def _install_uv(root: str) -> str:
         uv=uv,
         version_and_checksum=described,
         system_python=SYSTEM_PYTHON,
-        requirement=quote(locked.render_requirement()),
-        failure_message=quote(f"{build_failures.NO_UV} {locked.version}"),
+        requirement=locked.render_requirement(),
+        failure_message=f"{build_failures.NO_UV} {locked.version}",
         move_into_place=render_durable_move(f"{uv}.new/bin/uv", uv),
         mark_as_installed=render_durable_write(f"echo {described}", f"{uv}.installed"),
     )
@@ -235,9 +235,9 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
                 __file__,
                 "install_additions.sh",
                 freeze=freeze,
-                locked=join(plan.locked),
+                locked=plan.locked,
                 pip=pip,
-                additions=join(plan.additions),
+                additions=plan.additions,
                 changes_lock=build_failures.CHANGES_LOCK,
             )
         )

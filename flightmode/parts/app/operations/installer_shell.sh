@@ -8,5 +8,5 @@ export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL
 unset PYTHONPATH
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-@steps@
+@steps:raw@
 )

@@ -5,7 +5,6 @@ or when its owner has not renewed it for `LEASE_S`.  A step of a killed deploy r
 a second lock.
 """
 
-from shlex import quote
 from typing import Final
 
 from flightmode.model.app.app_paths import AppInstance
@@ -27,7 +26,7 @@ def acquire_lock(at: AppInstance, token: str, who: str) -> str:
         is_superseded=_render_superseded_test(token),
         busy=BUSY,
         token=token,
-        who=quote(" ".join(who.split())),
+        who=" ".join(who.split()),
     )
 
 

@@ -4,16 +4,16 @@ rm -f @at.passed_marker@
 ln -sfn @at.releases_dir@/@release@ @at.current_link@.new
 ## A job may start at any moment, so the units can enter an image for as long as the link leads to one.
 if [ -f @at.images_dir@/@release@ ]; then
-@prepare_for_image@
+@prepare_for_image:raw@
 fi
-@replace_current_link@
-[ -f @at.images_dir@/@release@ ] || @prepare_for_source@
-@publish_static_files@
+@replace_current_link:raw@
+[ -f @at.images_dir@/@release@ ] || @prepare_for_source:raw@
+@publish_static_files:raw@
 since=$(date +%s)
 ## The check must see the workers run, whichever release the nodes want.
 rm -f @at.boot_hold_file@
-@restart_units@
-@resume_workers@
-@check_health@
-@mark_as_passed@
-@list_still_finishing@
+@restart_units:raw@
+@resume_workers:raw@
+@check_health:raw@
+@mark_as_passed:raw@
+@list_still_finishing:raw@

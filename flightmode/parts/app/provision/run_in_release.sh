@@ -11,8 +11,8 @@ case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
         /bin/sleep 0.2
     done
     # It also waits while a deploy has paused it, and for a planned reboot, unless that is five minutes late.
-    while [ -e "$RUNTIME_DIRECTORY@paused@" ] ||
-        [ -n "$(/usr/bin/find "$RUNTIME_DIRECTORY@rebooting@" -mmin -5 2>/dev/null)" ]; do
+    while [ -e "$RUNTIME_DIRECTORY@paused:raw@" ] ||
+        [ -n "$(/usr/bin/find "$RUNTIME_DIRECTORY@rebooting:raw@" -mmin -5 2>/dev/null)" ]; do
         /bin/sleep 0.5
     done
 ) ;; esac
@@ -22,7 +22,7 @@ if [ -f "../../images/${PWD##*/}" ]; then
     export FLIGHTMODE_ENTER_IMAGE="${0%/*}/enter-image"
 else
     unset FLIGHTMODE_ENTER_IMAGE
-    if [ "$2" = '@image_command@' ]; then
+    if [ "$2" = '@image_command:raw@' ]; then
         echo "flightmode: this release is no image, so it needs app.command. Keep that until you have deployed one." >&2
         exit 127
     fi
@@ -31,7 +31,7 @@ else
 fi
 # In this mode, memory that is reserved and never used is lost to PostgreSQL too.
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
-    ulimit -d "$(awk '/^MemTotal:/ { print int($2 * @memory_percent@ / 100) }' /proc/meminfo)"
+    ulimit -d "$(awk '/^MemTotal:/ { print int($2 * @memory_percent:d@ / 100) }' /proc/meminfo)"
 fi
 # Flightmode's own scripts and programs stay outside an image, and enter it for the user's command.
 case ${3-$2} in

@@ -19,7 +19,7 @@ record_exit() {
 
 # Prints `here` while this machine has the lease.  Otherwise it prints who has it.
 find_holder() {
-    { read -r ends holder < "@leases@/$1"; } 2>/dev/null || ends=0 holder=@nobody@
+    { read -r ends holder < "@leases:raw@/$1"; } 2>/dev/null || ends=0 holder=@nobody@
     ## A machine that is held takes no lease, so a deploy's check must not wait for that.
     [ "$holder" != @nobody@ ] || [ ! -e @boot_hold@ ] || holder=@unknown@
     read -r now _ < /proc/uptime
@@ -36,7 +36,7 @@ wait_for_lease() (
         /bin/rm -f "$RUNTIME_DIRECTORY"/celerybeat-schedule*
         /bin/sleep 2
     done
-    : > "$RUNTIME_DIRECTORY/@running@"
+    : > "$RUNTIME_DIRECTORY/@running:raw@"
 )
 
 # When the guard ends or hangs, systemd's watchdog kills all processes of the unit.

@@ -173,9 +173,9 @@ export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
     command = render_program(
         __file__,
         "run_restore.sh",
-        unit_text=shlex.quote(_RESTORE_UNIT),
+        unit_text=_RESTORE_UNIT,
         unit_file=_UNIT_FILE,
-        room=ROOM,
+        room=str(ROOM),
         log=_LOG,
         unit=_UNIT,
         ex_usage=os.EX_USAGE,

@@ -2,7 +2,7 @@
 set -e
 printf %s @unit_text@ > @unit_file@
 systemctl daemon-reload
-trap 'rm -rf @room@ @log@' EXIT
+trap 'rm -rf @room:raw@ @log:raw@' EXIT
 install -d -m 0755 @room@
 install -d -m 0700 @room@/secrets
 install -m 0600 /dev/null @log@
@@ -13,6 +13,6 @@ systemctl start --quiet @unit@ 2>/dev/null || {
     [ "$(systemctl show --value -p ExecMainStatus @unit@)" != @ex_usage@ ] || exit @ex_usage@
     exit 1
 }
-@print_ancestry@
+@print_ancestry:raw@
 echo
 cat @log@

@@ -3,7 +3,6 @@
 An address proves nothing, because a production machine may have several.
 """
 
-import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -72,12 +71,12 @@ def build_facts_script(copy: Config, node: str, names: Iterable[str] = ()) -> st
         __file__,
         "spare_facts.sh",
         boot_id=BOOT_ID,
-        names=shlex.join(names),
+        names=list(names),
         etc=ETC,
         state=STATE,
-        paths_of_parts=" ".join(_OF_PARTS),
+        paths_of_parts=_OF_PARTS,
         units_dir=UNITS,
-        data=shlex.quote(str(locations_of(copy, node).data_dir)),
+        data=locations_of(copy, node).data_dir,
         servers=_SERVERS,
         mark=MARK,
     )

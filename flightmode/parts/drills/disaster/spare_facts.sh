@@ -11,6 +11,6 @@ for path in @etc@ @state@ @state@-* @paths_of_parts@ @units_dir@/flightmode* @da
     /var/lib/postgresql/*/*/PG_VERSION; do
     [ ! -e "$path" ] || echo "trace $path"
 done
-cat /proc/[0-9]*/comm 2>/dev/null | grep -xE '@servers@' | sort -u | sed 's/^/server /'
+cat /proc/[0-9]*/comm 2>/dev/null | grep -xE '@servers:raw@' | sort -u | sed 's/^/server /'
 [ ! -e @mark@ ] || echo "mark $(cat @mark@)"
 echo end

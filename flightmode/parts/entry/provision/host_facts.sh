@@ -1,5 +1,5 @@
 ## Prints the facts of a host that has a web entry, or is to get one.
-nft list table @table@ >/dev/null 2>&1 || echo "entry open"
+nft list table @table:raw@ >/dev/null 2>&1 || echo "entry open"
 enabled=$(systemctl is-enabled @debian_haproxy@ 2>/dev/null)
 if [ "$enabled" = masked ]; then echo "entry debian masked"
 elif [ "$enabled" = enabled ] || systemctl is-active --quiet @debian_haproxy@; then
@@ -7,4 +7,4 @@ elif [ "$enabled" = enabled ] || systemctl is-active --quiet @debian_haproxy@; t
 fi
 ! systemctl is-active --quiet @debian_nginx@ || echo "entry nginx"
 [ ! -e @nginx@ ] || dpkg -S @nginx@ >/dev/null 2>&1 || echo "entry nginx"
-@list_clients@@list_port_holders@
+@list_clients:raw@@list_port_holders:raw@

@@ -4,8 +4,8 @@ unit=@units_dir@/@controller@
 floating=$(sed -n 's/.*ip address replace \(.*\) dev lo$/\1/p' "$unit" 2>/dev/null) || floating=
 [ -z "$floating" ] || [ -z "$(ip address show dev lo to "$floating")" ] ||
     ip address del "$floating" dev lo
-! nft list table @table@ >/dev/null 2>&1 || nft delete table @table@
-@remove_ufw_rules@
+! nft list table @table:raw@ >/dev/null 2>&1 || nft delete table @table:raw@
+@remove_ufw_rules:raw@
 rm -rf @rules@ @state_dir@ @run_dir@
 rm -rf @nginx_config@ @bodies_dir@
 ! getent passwd @user@ >/dev/null || userdel @user@

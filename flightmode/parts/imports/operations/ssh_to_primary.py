@@ -6,7 +6,6 @@ the source's password, so it travels on standard input.
 
 import asyncio
 import json
-import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
@@ -24,6 +23,7 @@ from flightmode.provision.commands.locale_generation import build_locale_command
 from flightmode.provision.desired.desired_state import ETC
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_session import SshSession
+from flightmode.shell_template import sh
 
 _WORKER: Final = "flightmode.daemon.import_worker"
 _STATUS: Final = "flightmode import --status"
@@ -62,7 +62,7 @@ async def _generate_locales(cluster_dir: ClusterDir, recipes: Mapping[str, Seque
 async def _send_request(cluster_dir: ClusterDir, request: ImportRequest, report: Report) -> dict[str, Any]:
     async with connect_to_primary(cluster_dir) as host:
         argv = ["-P", "-m", _WORKER, f"{ETC}/flightmode.toml", host.name]
-        process = await host.start_command(f"exec {RELEASE_PYTHON} {shlex.join(argv)}")
+        process = await host.start_command(sh(t"exec {RELEASE_PYTHON:raw} {argv}"))
         try:
             with suppress(BrokenPipeError):
                 # A worker that could not start has ended already, and its output says why.
