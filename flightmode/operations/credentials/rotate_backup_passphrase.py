@@ -69,7 +69,7 @@ class PassphraseChange:
         return str(primary)
 
     async def _run_worker_on_node(self, node: str, **request: object) -> str:
-        command = sh(t"{RELEASE_PYTHON} -I -m {[WORKER, TOML, node]}")
+        command = sh(t"{RELEASE_PYTHON:raw} -I -m {WORKER} {TOML} {node}")
         given = json.dumps({**request, "wait_s": self.wait_s}).encode()
         async with self.access.connect_to_hosts(
             self.cluster_dir, [load_desired_host(self.cluster_dir, node)]
