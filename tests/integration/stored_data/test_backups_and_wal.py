@@ -14,7 +14,9 @@ import pytest
 from flightmode.backups.pgbackrest.repository import PgBackRest
 from flightmode.model.postgres.postgres_state import PostgresRole
 from flightmode.postgres.proxy_library.private_copy import bin_dir_with_library
+from flightmode.postgres.replication_origins import ReplicationOrigins
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.steward.drop_replication_origins import OriginsRemoval
 from flightmode.witness_wal.commands import directory_source
 from flightmode.witness_wal.fetch import fetch_wal
 from tests.integration.postgres_server import FLAVOURS, Machine, Node, need
@@ -90,6 +92,10 @@ async def test_a_server_with_replication_origins_starts_and_finds_a_receipt() ->
         assert await batches_in(node.config) == [1]
         assert await ask_outcome(node, questions["before"]) == "committed 0 INSERT 0 200"
         assert await ask_outcome(node, questions["after"]) == "absent"
+
+        assert await node.sql("SELECT count(*) FROM pg_replication_origin_status") == [(128,)]
+        await OriginsRemoval(ReplicationOrigins(node.config)).remove()
+        assert await node.sql("SELECT count(*) FROM pg_replication_origin") == [(0,)]
 
 
 @pytest.mark.slow

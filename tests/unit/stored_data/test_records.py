@@ -7,6 +7,7 @@ import pytest
 
 from flightmode.agent.decision_archive import list_archive_files
 from flightmode.agent.journal_replay import read_journal_records
+from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.store import codec
 from tests.stored_data.compare import STORED, list_lost_fields, read_json
 from tests.stored_data.stored_types import STORED_TYPES
@@ -64,3 +65,9 @@ def test_the_archive_of_decisions_is_read_in_order() -> None:
     assert (len(files), len(read)) == (2, 4)
     for before, record in zip(written, read, strict=True):
         assert {field.rpartition(".")[2] for field in list_lost_fields(before, record)} <= {UNSIGNED_FIELD}
+
+
+def test_the_cause_of_a_term_is_read_from_its_sentence() -> None:
+    states = read_json(STORED / "49d32193/terms.json")
+    causes = [codec.load(ClusterState, state).term_cause.kind for state in states.values()]
+    assert causes == ["switchover", "handover", "host-lost", "lease-expired", "returned", "forced"]
