@@ -1,4 +1,4 @@
-"""Where `./dev` installs the programs that Debian 12 lacks. They come from conda-forge."""
+"""Where `./dev` installs the programs that Debian 12 lacks. Most come from conda-forge."""
 
 from pathlib import Path
 from typing import Final

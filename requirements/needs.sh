@@ -96,6 +96,8 @@ missing_npm() { command -v npm >/dev/null || echo npm; }
 
 missing_uwsgi() { command -v uwsgi >/dev/null || printf '%s\n' uwsgi-core uwsgi-plugin-python3; }
 
+missing_patchelf() { command -v patchelf >/dev/null || echo patchelf; }
+
 missing_wrk() { command -v wrk >/dev/null || echo wrk; }
 
 missing_sysctl() { command -v sysctl >/dev/null || echo procps; }
@@ -302,6 +304,12 @@ need_new_pgbouncer() {
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.pgbouncer
 }
 
+need_postgres_19() {
+    need patchelf
+    step "unpack Debian's PostgreSQL 19" "can apt-get reach a mirror?" \
+        as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.postgres_19
+}
+
 need_extended() {
     need servers peers browser curl router wrk uwsgi npm faketime images shells
     need_node_driver
@@ -313,6 +321,7 @@ need_extended() {
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.uutils
     need_new_pgbouncer
     need_conda postgresql=14 postgresql=16 postgresql=17 postgresql=18 pgvector=0.8.1 seaweedfs=4.18 ntfy=2.21.0
+    need_postgres_19
     need_postgres_with_extensions
     need_conda actionlint python=3.9 python=3.12 python=3.14
 }
@@ -340,6 +349,7 @@ need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the
     for major in 16 17 18; do
         case $* in *--postgres?"$major"*) need_conda "postgresql=$major" ;; esac
     done
+    case $* in *--postgres?19*) need_postgres_19 ;; esac
     case $* in replay_shop*--extensions*) need_postgres_with_extensions ;; esac
 }
 

@@ -1,6 +1,6 @@
 """Crashes a primary at random points of transactions, and checks what every client was told.
 
-    ./dev bench replay [--crashes 1000] [--postgres 15|18] [--seed N]
+    ./dev bench replay [--crashes 1000] [--postgres 15|18|19] [--seed N]
 
 The servers and the proxy are real.  The bench does the agents' work: it promotes, restarts and
 tells the proxy.  The seed fixes the crashes and the statements, but not the timing.
@@ -26,7 +26,7 @@ MOST_SHOWN = 20
 
 def main(
     crashes: Annotated[int, typer.Option(min=1)] = 1000,
-    postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
+    postgres: Annotated[int, typer.Option(min=15, max=19)] = 15,
     replay: Annotated[str, typer.Option(help="`strict`, `outcome` or `off`.")] = "strict",
     seed: Annotated[int | None, typer.Option(help="Random by default.")] = None,
 ) -> None:

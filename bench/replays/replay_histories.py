@@ -1,6 +1,6 @@
 """Generates concurrent transactions, crashes the primary, and lets plain PostgreSQL judge.
 
-    ./dev bench replay_histories [--crashes 1000] [--calm 200] [--postgres 15|18] [--seed N]
+    ./dev bench replay_histories [--crashes 1000] [--calm 200] [--postgres 15|18|19] [--seed N]
 
 What the clients were told, and what is stored, must be a history that one server without a failure
 could have produced.  After a crash, 40001 is allowed.  A block that had only read may count as one that
@@ -75,7 +75,7 @@ def main(
     *,
     crashes: Annotated[int, typer.Option(min=0)] = 1000,
     calm: Annotated[int | None, typer.Option(min=0, help="Rounds without a crash. A fifth by default.")] = None,
-    postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
+    postgres: Annotated[int, typer.Option(min=15, max=19)] = 15,
     seed: Annotated[int | None, typer.Option(help="Random by default.")] = None,
     first: Annotated[int, typer.Option(min=0, help="The number of the first round.")] = 0,
     subject: Annotated[str | None, typer.Option(help=f"Only one of {list(SUBJECTS)}.")] = None,

@@ -1,6 +1,6 @@
 """Counts the requests of examples/shop that fail in unplanned failovers.
 
-    ./dev bench replay_shop [--failovers 10] [--replay strict] [--postgres 15|18] [--seed N]
+    ./dev bench replay_shop [--failovers 10] [--replay strict] [--postgres 15|18|19] [--seed N]
     ./dev bench replay_shop --extensions [--failovers 10]
 
 It runs the shop's views with and without ATOMIC_REQUESTS, and with and without RetryMiddleware.
@@ -53,7 +53,7 @@ def main(
     *,
     failovers: Annotated[int, typer.Option(min=1, help="For each case under load.")] = 10,
     replay: Annotated[str, typer.Option(help="The proxy's setting.")] = "strict",
-    postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
+    postgres: Annotated[int, typer.Option(min=15, max=19)] = 15,
     seed: Annotated[int, typer.Option()] = 1,
     extensions: Annotated[bool, typer.Option(help="Compare a plain schema with one that has extensions.")] = False,
 ) -> None:

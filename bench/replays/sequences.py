@@ -1,6 +1,6 @@
 """Sends generated protocol messages through the proxy, and lets a direct connection judge.
 
-    ./dev bench sequences [--sequences 100000] [--seed 1] [--postgres 15|18] [--migrations]
+    ./dev bench sequences [--sequences 100000] [--seed 1] [--postgres 15|18|19] [--migrations]
 
 A sequence is what one client sends before it waits for the answers.  Each seed makes a session of
 about fifty sequences, whose clients share one or two server connections.  It fails if an answer or
@@ -25,7 +25,7 @@ def main(
     *,
     sequences: Annotated[int, typer.Option(min=1, help="The last session is played to its end.")] = 100_000,
     seed: Annotated[int, typer.Option(help="The seed of the first session.")] = 1,
-    postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
+    postgres: Annotated[int, typer.Option(min=15, max=19)] = 15,
     most_faults: Annotated[int, typer.Option(min=1, help="Stop after so many.")] = 1,
     patience_s: Annotated[float, typer.Option(help="An answer that takes longer is a fault.")] = 10.0,
     shrink_s: Annotated[float, typer.Option(help="The time for making a fault's session short.")] = 30.0,

@@ -29,6 +29,7 @@ from flightmode.model.backups.witness_wal import WAL_PORT
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.cluster.policy import Policy
 from flightmode.model.hosts.api_and_ssh_address import API_PORT, TLS_DIRECTORY
+from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
 """The source of the defaults of [timing] and [guards]."""
@@ -43,7 +44,7 @@ class Cluster(Section):
     postgres_major: int = Field(
         default=15,
         ge=14,
-        le=18,
+        le=NEWEST_MAJOR,
         description="The major version of PostgreSQL, the same on all nodes. `init` writes 18. "
         "If the system lacks it, `provision` adds the PostgreSQL project's repository.",
     )

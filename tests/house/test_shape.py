@@ -107,7 +107,7 @@ def test_no_file_is_longer_than_a_sitting() -> None:
 
 def test_the_library_that_runs_inside_postgres_stays_small() -> None:
     sources = tracked("flightmode/postgres/proxy_library/*.[ch]")
-    assert 0 < sum(len(path.read_text().splitlines()) for path in sources) < 1975
+    assert 0 < sum(len(path.read_text().splitlines()) for path in sources) < 1997
 
 
 def test_rust_files_with_the_tests_inside_them_are_rarely_long() -> None:

@@ -4,13 +4,25 @@ import os
 from typing import Any
 
 import psycopg
+import pytest
 
+from flightmode.backups.pgbackrest import commands
 from flightmode.config import locations_of
 from flightmode.operations.backups.list_and_request import fetch_backups
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import load_cluster_dir
+from hosts.pgbackrest import NEWEST_BIN_DIR
 from tests.integration.live_cluster import Live, Ran
 from tests.wait import until
+
+
+def use_newest_pgbackrest(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give this process and the nodes that it starts a pgBackRest that knows every PostgreSQL."""
+    if not (NEWEST_BIN_DIR / "pgbackrest").exists():
+        missing = pytest.fail if os.environ.get("CI") else pytest.skip
+        missing("the newest pgBackRest is not unpacked: python -m hosts.pgbackrest")
+    monkeypatch.setenv("PATH", str(NEWEST_BIN_DIR), prepend=os.pathsep)
+    monkeypatch.setitem(commands._ENVIRONMENT, "PATH", os.environ["PATH"])
 
 
 async def backed_up(live: Live) -> Any:

@@ -12,7 +12,7 @@ from urllib.parse import quote
 import psycopg
 import tomlkit
 
-from bench.harness.postgres_servers import Server, give, room
+from bench.harness.postgres_servers import BIN, Server, give, room
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.operations.local.cluster_dir import load_cluster_dir, read_config_text
 from flightmode.pki import CertificateAuthority, write_private
@@ -21,7 +21,7 @@ from tests.integration.ssh_server import ssh_server
 
 PASSWORD = "s3cr'et \\pass@word/"
 _SETTINGS = """
-wal_level = logical
+wal_level = {wal_level}
 password_encryption = 'scram-sha-256'
 ssl = on
 ssl_cert_file = '{tls}/node.crt'
@@ -69,11 +69,15 @@ def _certificate(tls: Path) -> None:
 @contextmanager
 def managed(
     options: str = "ENCODING UTF8 LC_COLLATE 'C.UTF-8' LC_CTYPE 'C.UTF-8'",
+    bin_dir: Path = BIN,
+    wal_level: str = "logical",
 ) -> Iterator[Managed]:
     """Run the source.  `options` are those of its CREATE DATABASE."""
     with room("fm-source-") as base:
         _certificate(base / "tls")
-        server = Server(base, "source", settings=_SETTINGS.format(tls=base / "tls"))
+        server = Server(
+            base, "source", settings=_SETTINGS.format(tls=base / "tls", wal_level=wal_level), bin_dir=bin_dir
+        )
         server.create()
         (server.data / "pg_hba.conf").write_text(_HBA)
         server.start()

@@ -63,6 +63,7 @@ FLAVOURS = {
     "16": Flavour(16, bin_dir("postgresql-16"), tls=True),
     "17": Flavour(17, bin_dir("postgresql-17"), tls=True),
     "18": Flavour(18, bin_dir("postgresql-18"), tls=False),
+    "19": Flavour(19, bin_dir("postgresql-19"), tls=True),
 }
 
 

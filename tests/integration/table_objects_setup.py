@@ -57,7 +57,7 @@ class Pair:
         return outcome
 
 
-@pytest.fixture(params=["15", pytest.param("18", marks=pytest.mark.slow)])
+@pytest.fixture(params=["15", pytest.param("18", marks=pytest.mark.slow), pytest.param("19", marks=pytest.mark.slow)])
 async def pair(request: pytest.FixtureRequest) -> AsyncIterator[Pair]:
     need(request.param)
     async with Machine(request.param) as machine:

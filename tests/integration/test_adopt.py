@@ -218,10 +218,10 @@ def test_settings_that_follow_the_cluster_do_not_matter(data_dir: Path) -> None:
     assert inspect_for_adoption(data_dir)
 
 
-@pytest.mark.parametrize("version", ["9.6", "13", "19"])
+@pytest.mark.parametrize("version", ["9.6", "13", "20"])
 def test_an_unknown_version_is_refused(data_dir: Path, version: str) -> None:
     (data_dir / "PG_VERSION").write_text(f"{version}\n")
-    assert "Flightmode runs 14 to 18" in refusal(data_dir)
+    assert "Flightmode runs 14 to 19" in refusal(data_dir)
 
 
 def test_what_is_no_data_directory_is_said(tmp_path: Path) -> None:

@@ -8,10 +8,11 @@ import psycopg
 import pytest
 
 from flightmode.demo.lab.loopback_lab import LoopbackLab
-from tests.integration.backups_setup import backed_up, by_superuser, restored
+from tests.integration.backups_setup import backed_up, by_superuser, restored, use_newest_pgbackrest
 from tests.integration.cli_on_a_cluster_setup import misses
 from tests.integration.forced_failover_with_backups_setup import write_and_store
 from tests.integration.live_cluster import Live, live, needs_servers
+from tests.integration.postgres_server import FLAVOURS, need
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(500), needs_servers]
@@ -32,8 +33,14 @@ async def read_payments(here: Live, table: str) -> set[int]:
     return {number for (number,) in await here.sql("fra", f"SELECT number FROM {table}")}
 
 
-async def test_the_returned_standby_gets_every_acknowledged_row_from_the_witness() -> None:
-    async with live(LoopbackLab, backups=True) as here:
+@pytest.mark.parametrize("major", ["15", "19"])
+async def test_the_returned_standby_gets_every_acknowledged_row_from_the_witness(
+    major: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    need(major)
+    if major == "19":
+        use_newest_pgbackrest(monkeypatch)
+    async with live(LoopbackLab, FLAVOURS[major], backups=True) as here:
         await backed_up(here)
         await here.whole()
         await here.sql("ams", "CREATE TABLE payments (number int); CREATE TABLE orders (a text); CREATE TABLE later ()")

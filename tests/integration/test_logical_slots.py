@@ -81,6 +81,33 @@ async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("machine", ["19"], indirect=True)
+async def test_a_slot_that_has_raised_the_wal_level_by_itself_survives_a_failover(machine: Machine) -> None:
+    ams = await machine.primary()
+    fra = await machine.standby("fra", of=ams)
+    await ams.sql("CREATE TABLE rows (i int)")
+    await ams.sql("SELECT pg_create_logical_replication_slot('shop', 'test_decoding')")
+    await replayed(ams, fra)
+
+    async def is_kept() -> bool:
+        await ams.sql(CHANGES, "shop")
+        await fra.observe()
+        return await kept(fra) == ["shop"]
+
+    async with leading(ams):
+        await until(is_kept, "the slot is kept")
+    assert await fra.sql("SELECT name FROM pg_settings WHERE pending_restart") == []
+    await ams.sql("VACUUM FULL pg_class")
+    await ams.sql("INSERT INTO rows VALUES (1)")
+    await replayed(ams, fra)
+    await ams.stop()
+    await fra.server.promote()
+    await fra.until("it leads", lambda seen: seen.run.value == "primary")
+    await fra.sql("INSERT INTO rows VALUES (2)")
+    assert [text.rpartition(":")[2] for (text,) in await fra.sql(CHANGES, "shop")] == ["1", "2"]
+
+
+@pytest.mark.slow
 async def test_the_old_primary_keeps_no_slot_that_the_new_one_lacks(machine: Machine) -> None:
     ams, fra = await pair(machine)
     assert [slot.name for slot in await LogicalSlots(ams.config).read_leader_slots()] == ["shop"]

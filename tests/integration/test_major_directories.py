@@ -74,7 +74,7 @@ async def check_intact(node: Node) -> None:
     await run_as_postgres(config, (str(config.bin_dir / "pg_checksums"), "--check", str(config.data_dir)))
 
 
-@pytest.mark.parametrize(("old", "new"), [(15, 18), (15, 16), (17, 18)])
+@pytest.mark.parametrize(("old", "new"), [(15, 18), (15, 16), (17, 18), (15, 19), (18, 19)])
 async def test_the_upgraded_standby_streams_and_has_every_row_after_its_promotion(old: int, new: int) -> None:
     need(str(old))
     need(str(new))

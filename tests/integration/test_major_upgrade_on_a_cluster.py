@@ -1,4 +1,4 @@
-"""A real cluster goes from PostgreSQL 15 to 18, while clients write through the proxy.
+"""A real cluster goes to a new major version of PostgreSQL, while clients write through the proxy.
 
 The first attempt loses the primary's agent while pg_upgrade runs, and the second one succeeds.
 """
@@ -34,15 +34,15 @@ WITHIN_S = 240.0
 """A starved machine needs minutes for pg_upgrade.  The test asserts outcomes and no times."""
 
 
-async def ask(live: Live) -> str:
-    """Ask for 18 as soon as nothing is left of an earlier attempt, and return the upgrade's id."""
+async def ask(live: Live, major: int = 18) -> str:
+    """Ask for that version as soon as nothing is left of an earlier attempt, and return the upgrade's id."""
 
     def ready(picture: DemoClusterState) -> bool:
         return picture.is_healthy and not any(stage(picture, name) for name in DATABASES)
 
     picture = await live.cluster.wait_until(ready, "the cluster to be whole and tidy", WITHIN_S)
     await wait_until_healthy(live.cluster, picture.state.leader)
-    wish = {"major": 18, "within_s": WITHIN_S}
+    wish = {"major": major, "within_s": WITHIN_S}
     answer = await live.asks(picture.state.leader, PATH, method="POST", body=wish)
     assert answer.status == 202, answer.text
 
@@ -85,11 +85,11 @@ async def announced_major(cluster: DemoCluster) -> int:
         return link.info.server_version // 10000
 
 
-def both_majors(lab: Lab) -> Path:
-    """Put 15 and 18 side by side, and return the programs of 15."""
-    for flavour in ("15", "18"):
+def both_majors(lab: Lab, old: int = 15, new: int = 18) -> Path:
+    """Put two versions side by side, and return the programs of the old one."""
+    for flavour in (str(old), str(new)):
         (lab.scratch_dir / f"postgresql-{flavour}").symlink_to(bin_dir_with_library(FLAVOURS[flavour].bin_dir).parent)
-    return lab.scratch_dir / "postgresql-15" / "bin"
+    return lab.scratch_dir / f"postgresql-{old}" / "bin"
 
 
 async def kill_the_agent_in_pg_upgrade(live: Live, name: str) -> str:
@@ -119,13 +119,14 @@ async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
     assert await announced_major(cluster) == 15
 
 
-@pytest.mark.parametrize("fails_first", [False, True])
-async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> None:
-    need("18")
+@pytest.mark.parametrize(("old", "new", "fails_first"), [(15, 18, False), (15, 18, True), (18, 19, False)])
+async def test_clients_only_wait_and_no_commit_is_lost(old: int, new: int, fails_first: bool) -> None:
+    need(str(old))
+    need(str(new))
     clock = SystemClock()
     async with (
         with_logs(LoopbackLab((*NODES, APP))) as lab,
-        DemoCluster(lab, both_majors(lab), timing=PATIENT) as cluster,
+        DemoCluster(lab, both_majors(lab, old, new), timing=PATIENT, tls=FLAVOURS[str(old)].tls) as cluster,
     ):
         app = cluster.directory / "app.toml"
         app.write_text(f"{app.read_text()}hold_for_s = {WITHIN_S}\n")
@@ -140,7 +141,7 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
                 await lose_the_agent_in_pg_upgrade(live)
                 await write_again(clients)
             before, asked_s = (await live.whole()).state, clock.now_s()
-            upgrade = await ended(live, await ask(live))
+            upgrade = await ended(live, await ask(live, new))
             assert (upgrade.phase, upgrade.why) == (UpgradePhase.DONE, "")
             after = (await live.picture()).state
             assert (after.term, after.mode, after.sync) == (
@@ -152,7 +153,7 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
             gap = longest_write_gap(clients.history, fault_s=asked_s, until_s=clock.now_s())
             print(f"writes stopped for {gap.length_s:.1f} s: {upgrade}")
             noticed = (list(clients.faults), await announced_major(cluster))
-            # flightmode.toml still says 15.  The new standby must have every commit, too.
+            # flightmode.toml still names the old version.  The new standby must have every commit, too.
             await cluster.restart_agent(upgrade.standby)
             await live.whole()
             await live.done("switchover")
@@ -162,7 +163,7 @@ async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> Non
             rows, imbalance = await clients.read_ledger_rows(), await clients.read_imbalance()
     verdict = check_ledger(clients.history, rows, imbalance=imbalance)
     assert verdict.is_consistent, verdict
-    assert noticed == ([], 18)
+    assert noticed == ([], new)
 
 
 async def test_the_runbook_restores_on_the_same_machine_if_the_standby_is_lost_too() -> None:

@@ -25,7 +25,9 @@ async def path_of(node: Node, relation: str) -> str:
     return str(path)
 
 
-@pytest.mark.parametrize("flavour", ["15", pytest.param("18", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "flavour", ["15", pytest.param("18", marks=pytest.mark.slow), pytest.param("19", marks=pytest.mark.slow)]
+)
 async def test_a_damaged_file_is_found_and_named_until_it_is_repaired(flavour: str) -> None:
     need(flavour)
     async with Machine(flavour) as machine:

@@ -54,7 +54,7 @@ def run_builder(room: Path, order: str, postgres: PostgresInstallation) -> int:
     return subprocess.run(argv).returncode
 
 
-@pytest.mark.parametrize("major", [14, 15, 16, 17, 18])
+@pytest.mark.parametrize("major", [14, 15, 16, 17, 18, 19])
 def test_a_private_copy_loads_the_library_and_the_original_does_not(major: int) -> None:
     original = BIN if major == 15 else bin_dir(f"postgresql-{major}")
     copy = bin_dir_with_library(original)

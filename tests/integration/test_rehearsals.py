@@ -85,6 +85,13 @@ async def test_a_killed_postmaster_of_another_version_without_tls_is_replaced(ma
         await takes_over(here, KILL)
 
 
+async def test_a_killed_postmaster_of_19_is_replaced() -> None:
+    need("19")
+    async with live(LoopbackLab, FLAVOURS["19"]) as here:
+        assert await here.sql("ams", "SELECT current_setting('server_version_num')::int / 10000") == [(19,)]
+        await takes_over(here, KILL)
+
+
 async def takes_over(here: Live, rehearsal: FailureScenario) -> None:
     """Run the rehearsal with writing clients.  At the end the cluster is healthy again."""
     before = await here.whole()

@@ -50,8 +50,8 @@ async def test_a_slot_that_is_there_keeps_what_it_needs(machine: Machine) -> Non
     ams = await machine.primary(parameters=(("wal_level", "logical"),))
     await ams.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
     assert await judged(ams) == ()
-    (told,) = await judged(ams, wal_level="replica")
-    assert told == 'wal_level: it has to be "logical" while there are logical slots: cdc'
+    refusals = ('wal_level: it has to be "logical" while there are logical slots: cdc',)
+    assert await judged(ams, wal_level="replica") == (refusals if machine.flavour.major < 19 else ())
     if machine.flavour.major < 18:
         assert await judged(ams, max_replication_slots="1") == (), "the origins' room holds slots"
         return
@@ -115,7 +115,8 @@ async def test_a_logical_slot_keeps_its_wal_level_whoever_has_taken_it_back(
     await ams.sql("ALTER SYSTEM RESET wal_level")
     await ams.stop()
     await ams.start(PostgresRole.PRIMARY)
-    assert await ams.sql("SHOW wal_level") == [("logical",)]
+    level = "wal_level" if machine.flavour.major < 19 else "effective_wal_level"
+    assert await ams.sql("SELECT current_setting(%s)", level) == [("logical",)]
 
 
 async def test_corrected_settings_reach_a_server_that_lets_nobody_in(machine: Machine) -> None:

@@ -37,7 +37,7 @@ NEXT_SEGMENT = (ORDER, "SELECT pg_switch_wal()", ORDER)
 WAITS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
-@pytest.fixture(params=["15", pytest.param("18", marks=slow)])
+@pytest.fixture(params=["15", pytest.param("18", marks=slow), pytest.param("19", marks=slow)])
 def rig(request: pytest.FixtureRequest) -> Iterator[WalRig]:
     with start_wal_rig(request.param) as made:
         yield made

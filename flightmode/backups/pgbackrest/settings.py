@@ -27,7 +27,7 @@ RENEWALS: Final = "backup-ancestry"
 SECOND_FILES: Final = {KEY_ID: "backup-second-key-id", KEY: "backup-second-key", SSH_KEY: "backup-second-ssh-key"}
 """The second storage's own files, by the name of the first's."""
 
-_MINIMUM_VERSIONS: Final = {15: "2.39", 16: "2.46", 17: "2.53.1", 18: "2.55"}
+_MINIMUM_VERSIONS: Final = {15: "2.39", 16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59.2"}
 """The oldest pgBackRest that supports each major version of PostgreSQL, from pgBackRest's release notes."""
 
 

@@ -14,6 +14,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestUnfinished
+from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR, OLDEST_UPGRADABLE_MAJOR
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.checks.supported_release import require_supported_release
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
@@ -35,8 +36,8 @@ Postgres = Annotated[
     typer.Option(
         "--postgres",
         metavar="MAJOR",
-        min=15,
-        max=18,
+        min=OLDEST_UPGRADABLE_MAJOR,
+        max=NEWEST_MAJOR,
         help="Upgrade PostgreSQL to this major version instead. All clients wait meanwhile.",
     ),
 ]

@@ -1,6 +1,6 @@
 """Checks the values of PostgreSQL settings that are an amount of memory or of time.
 
-Sources: `pg_settings.unit` of PostgreSQL 14 to 18; its manual, "Parameter Names and Values".
+Sources: `pg_settings.unit` of PostgreSQL 14 to 19; its manual, "Parameter Names and Values".
 """
 
 import re
@@ -52,7 +52,10 @@ _TIME: Final = frozenset(
         "deadlock_timeout",
         "idle_in_transaction_session_timeout",
         "idle_session_timeout",
+        "io_worker_idle_timeout",
+        "io_worker_launch_interval",
         "lock_timeout",
+        "log_autoanalyze_min_duration",
         "log_autovacuum_min_duration",
         "log_min_duration_sample",
         "log_min_duration_statement",
@@ -61,6 +64,7 @@ _TIME: Final = frozenset(
         "max_standby_archive_delay",
         "max_standby_streaming_delay",
         "old_snapshot_threshold",
+        "password_expiration_warning_threshold",
         "statement_timeout",
         "transaction_timeout",
         "vacuum_cost_delay",

@@ -12,7 +12,7 @@ from flightmode.model.postgres.upgrade_disk_state import UpgradeStage
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 
 OLDEST_UPGRADABLE_MAJOR: Final = 15
-NEWEST_MAJOR: Final = 18
+NEWEST_MAJOR: Final = 19
 PATH: Final = "/major-upgrade"
 """POST asks for an upgrade.  GET shows the cluster's major and the last upgrade."""
 PREPARES_S: Final = 1800.0

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import DataUnreadable, NotAdoptable
+from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
 from flightmode.postgres.adopt import client_lockout_warnings
@@ -29,7 +30,7 @@ from flightmode.postgres.system.durable_file_operations import unfinished_marker
 from flightmode.postgres.system.run_program import run_as_current_user
 from flightmode.shell_template import sh
 
-_MAJORS: Final = range(14, 19)
+_MAJORS: Final = range(14, NEWEST_MAJOR + 1)
 _GAINS_RIGHTS: Final = re.compile(r"(?<![\w.-])(?:sudo|doas|pkexec)(?=\s)")
 _REMOTE_COMMAND: Final = re.compile(r"""(?<![\w.-])(?:ssh|rsync)\s(?:"[^"]*"|'[^']*'|[^;&|"'])*""")
 """One of these programs with its arguments.  A `sudo` among them runs on the other machine, where it still works."""

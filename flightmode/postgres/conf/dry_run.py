@@ -28,6 +28,8 @@ _LIBRARIES = ("shared_preload_libraries", "session_preload_libraries", "local_pr
 _PAGES = "shared_memory_size_in_huge_pages"
 _RECKONS = 15
 """The first version that computes the memory size without starting."""
+_RAISES_WAL_LEVEL = 19
+"""The first version in which a logical slot raises the level `replica` by itself."""
 _SLOT_NAME, _SLOT_DATABASE = slice(16, 80), slice(80, 84)
 """In `pg_replslot/*/state` (slot.c, ReplicationSlotOnDisk); a physical slot has no database."""
 
@@ -178,9 +180,9 @@ class _Trial:
         most = int(self._value("max_replication_slots"))
         if len(states) > most:
             return [f"max_replication_slots: {most} is too low: there are {len(states)} slots"]
-        logical = logical_slots(self._data)
-        if not logical or self._value("wal_level") == "logical":
+        if not needs_logical_level(self._data) or self._value("wal_level") == "logical":
             return []
+        logical = logical_slots(self._data)
         told = f'it has to be "logical" while there are logical slots: {", ".join(logical)}'
         return [f"wal_level: {told}"]
 
@@ -256,6 +258,11 @@ def logical_slots(data_dir: Path) -> list[str]:
     """Return the names of the logical slots.  Works while the server is down."""
     found = [each for each in _slots_in(data_dir) if any(each[_SLOT_DATABASE])]
     return sorted(each[_SLOT_NAME].rstrip(b"\0").decode(errors="replace") for each in found)
+
+
+def needs_logical_level(data_dir: Path) -> bool:
+    """Whether the server has slots with which it starts only if `wal_level` is logical."""
+    return bool(logical_slots(data_dir)) and int((data_dir / "PG_VERSION").read_bytes()) < _RAISES_WAL_LEVEL
 
 
 def _meminfo(name: str) -> int:

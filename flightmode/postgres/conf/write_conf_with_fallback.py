@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from flightmode.errors import SettingsRefused
 from flightmode.postgres import settings
 from flightmode.postgres.conf import validate
-from flightmode.postgres.conf.dry_run import AUTO, logical_slots
+from flightmode.postgres.conf.dry_run import AUTO, logical_slots, needs_logical_level
 from flightmode.postgres.conf.remove_alter_system_overrides import OverrideRemover, read_damaged_text
 from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.datadir.free_space import is_wal_limit_outdated, slot_wal_limit_mb
@@ -206,10 +206,14 @@ class ConfFile:
         return not self.refused and new != old
 
     def is_outdated_for_disk(self) -> bool:
-        """Whether the slots' limit no longer fits the disk, or the file lacks the include that stops writes."""
+        """Whether the slots' limit no longer fits the disk, or the file lacks the include that stops writes.
+
+        From PostgreSQL 19 on, a logical slot can also appear without a change of the settings.
+        """
         text = self._read_text()
         lacks_include = bool(text) and settings.render_full_disk_include(self.config) not in text
-        return lacks_include or is_wal_limit_outdated(self.config.data_dir)
+        lacks_feedback = bool(text and logical_slots(self.config.data_dir)) and "hot_standby_feedback" not in text
+        return lacks_include or lacks_feedback or is_wal_limit_outdated(self.config.data_dir)
 
     def read_replication_settings(self) -> ReplicationSettings:
         """Read the upstream and the sync names from the file."""
@@ -245,10 +249,9 @@ class ConfFile:
         """
         data_dir = self.config.data_dir
         fitted = {"recovery_init_sync_method": recovery_sync_method.choose_sync_method(data_dir), **dict(parameters)}
-        if logical_slots(data_dir):
-            # A server with logical slots doesn't start without it.
+        if needs_logical_level(data_dir):
             fitted["wal_level"] = "logical"
-        if fitted.get("wal_level") == "logical":
+        if fitted.get("wal_level") == "logical" or logical_slots(data_dir):
             # Consumers can only continue on a standby if the primary keeps the catalogs for it.
             fitted.setdefault("hot_standby_feedback", "on")
         return tuple(fitted.items())

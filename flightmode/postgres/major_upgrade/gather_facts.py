@@ -82,8 +82,10 @@ _SETTINGS: Final = """
 SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries', 'max_connections',
   'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions',
   'max_locks_per_transaction', 'wal_level', 'max_replication_slots')
+  AND (name, source) <> ('max_locks_per_transaction', 'default')
 """
-"""From 17 on, `pg_upgrade --check` wants room for the old server's logical slots."""
+"""From 17 on, `pg_upgrade --check` wants room for the old server's logical slots.  19 needs its own, higher default
+for the same number of locks."""
 
 
 async def read_programs_version(config: PostgresConfig) -> tuple[int, int] | None:

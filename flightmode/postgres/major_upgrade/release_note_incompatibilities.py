@@ -107,6 +107,24 @@ _NOTES: Final = (
         "WHERE tgdeferrable AND NOT tgisinternal",
     ),
     _build_removed_name_check(18, "pg_backend_memory_contexts"),
+    _Incompatibility(
+        19,
+        "json_array() of a query without rows gives [] instead of NULL. Check these functions",
+        rf"{_FUNCTIONS} AND prosrc ~* '\mjson_array\s*\([\s(]*(select|with|table|values)\M'",
+    ),
+    _Incompatibility(
+        19,
+        "a read-only transaction is read-only on these foreign servers too, so their functions can't write in it",
+        f"SELECT {_HERE} quote_ident(srvname) FROM pg_foreign_server "
+        "JOIN pg_foreign_data_wrapper AS w ON w.oid = srvfdw WHERE fdwname = 'postgres_fdw'",
+    ),
+    _Incompatibility(
+        19,
+        "the same max_locks_per_transaction has room for about half as many locks. Double your value",
+        "SELECT setting FROM pg_settings WHERE name = 'max_locks_per_transaction' AND source = 'configuration file'",
+        is_shared=True,
+    ),
+    _build_removed_name_check(19, "escape_string_warning, standard_conforming_strings, sync_error_count, BufferPin"),
 )
 _COLUMNS: Final = f"""
 SELECT {_HERE} attrelid::regclass || '.' || quote_ident(attname)

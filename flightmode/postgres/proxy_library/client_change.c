@@ -24,9 +24,15 @@ static void forget_sequence_values(void) {
 		ResetSequenceCaches();
 }
 
+#if PG_VERSION_NUM >= 190000
+static PlannedStmt *on_planning(Query *query, const char *sql, int options, ParamListInfo params, ExplainState *explain) {
+	planner_depth++;
+	PlannedStmt *plan = next_planner(query, sql, options, params, explain);
+#else
 static PlannedStmt *on_planning(Query *query, const char *sql, int options, ParamListInfo params) {
 	planner_depth++;
 	PlannedStmt *plan = next_planner(query, sql, options, params);
+#endif
 	planner_depth--;
 	return plan;
 }

@@ -9,6 +9,10 @@
 #if PG_VERSION_NUM < 150000
 #define GetFlushRecPtr(timeline) GetFlushRecPtr()
 #endif
+#if PG_VERSION_NUM >= 190000
+#define StatementCancelHandler(signal) StatementCancelHandler(signal, &(pg_signal_info) {0})
+#define log_min_messages log_min_messages[MyBackendType]
+#endif
 
 Receipt receipt;
 static bool writes_receipts;

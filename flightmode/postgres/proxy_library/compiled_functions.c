@@ -15,6 +15,9 @@
 #include "storage/proc.h"
 #include "utils/plancache.h"
 
+#if PG_VERSION_NUM >= 190000
+#define standard_conforming_strings true
+#endif
 #if PG_VERSION_NUM >= 180000
 #define CACHE_ENTRY(function) (&(function)->cfunc)
 #else

@@ -8,7 +8,7 @@
 #include "utils/formatting.h"
 #include "utils/memutils.h"
 
-#define ASSIGN_HOOK(setting) (((struct config_string *) (setting))->assign_hook)
+#define ASSIGN_HOOK(setting) (TYPED(setting, string)->assign_hook)
 
 static char *unused_value;
 static StringInfoData names;

@@ -1,6 +1,7 @@
 /* What the files of the proxy's library share. */
 #include "postgres.h"
 #include "access/genam.h"
+#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -12,6 +13,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
+#include "utils/hsearch.h"
 #include "utils/syscache.h"
 
 /* What a transaction has done besides reading. rust/pooler/src/replay/effects.rs has the same bits. */
@@ -34,6 +36,13 @@ typedef struct {
 } Receipt;
 
 #define NAMES "flightmode.names"
+
+/* The fields that a setting has only because of its type. */
+#if PG_VERSION_NUM >= 190000
+#define TYPED(setting, type) (&((struct config_generic *) (setting))->_##type)
+#else
+#define TYPED(setting, type) ((struct config_##type *) (setting))
+#endif
 
 #pragma GCC visibility push(hidden)
 /* lookups.c */

@@ -101,7 +101,7 @@ static void add_setting(StringInfo report, struct config_generic *one) {
 	/* That flag marks the seed and the modes of a transaction, and three strings: the role, the session user and our startup. */
 	if ((one->flags & GUC_NO_RESET_ALL) && one->vartype != PGC_STRING)
 		return;
-	const char *value = one->vartype == PGC_REAL ? psprintf("%.17g", *((struct config_real *) one)->variable)
+	const char *value = one->vartype == PGC_REAL ? psprintf("%.17g", *TYPED(one, real)->variable)
 		: GetConfigOption(one->name, true, false);
 #if PG_VERSION_NUM >= 150000
 	add_value(report, one->name, value, one->context == PGC_USERSET || one->srole == GetAuthenticatedUserId());
@@ -122,7 +122,6 @@ void report_state(void) {
 	bool has_lock = false, has_cursor = !ThereAreNoReadyPortals(), has_statement = false;
 	Oid schema, toast_schema;
 	ListCell *cell;
-	AtEOXact_HashTables(false); /* The search for portals leaves its scan open, and the next commit would warn. */
 	appendBinaryStringInfo(report, "flightmode.state", sizeof "flightmode.state");
 	int start = report->len;
 	List *settings = list_changed_settings();
@@ -147,6 +146,7 @@ void report_state(void) {
 	if (objects_changed)
 		has_temporary = OidIsValid(schema) && has_objects(schema);
 	listens = is_listening();
+	AtEOXact_HashTables(false); /* The searches for portals and channels leave scans open, and the next commit would warn. */
 	has_nested_listen &= listens;
 	appendStringInfo(report, "%d%d%d%d%d%d%d%d", has_temporary, has_lock, has_cursor, has_statement, has_opaque_state,
 		has_nested_listen, listens, is_spoiled);
@@ -160,6 +160,6 @@ void report_state(void) {
 }
 
 void watch_state(void) {
-	((struct config_real *) find_setting("seed"))->check_hook = on_seed;
+	TYPED(find_setting("seed"), real)->check_hook = on_seed;
 	last_report = strdup("00000000");
 }

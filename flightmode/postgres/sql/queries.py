@@ -113,12 +113,13 @@ WHERE reader.backend_type = 'client backend' AND reader.application_name <> 'fli
     WHEN recovery.wait_event_type = 'Lock' THEN reader.pid IN (
       SELECT held.pid FROM pg_locks AS held JOIN pg_locks AS wanted USING (database, relation)
       WHERE held.granted AND wanted.pid = recovery.pid AND NOT wanted.granted)
-    ELSE recovery.wait_event_type = 'BufferPin' OR recovery.wait_event LIKE 'RecoveryConflict%'
+    ELSE recovery.wait_event IN ('BufferPin', 'BufferCleanup') OR recovery.wait_event LIKE 'RecoveryConflict%'
   END
 """
 """Ends sessions only while recovery waits for one (manual, "Wait Events").  For a lock, pg_locks
 shows the holder: pg_blocking_pids ignores recovery, whose locks are all exclusive.  For an old
-snapshot or a pinned page, the session is unknown, so all are ended."""
+snapshot or a pinned page, the session is unknown, so all are ended.  PostgreSQL 19 has renamed
+BufferPin to BufferCleanup."""
 
 TIMELINES: Final = """
 SELECT (SELECT timeline_id FROM pg_control_checkpoint()),

@@ -35,8 +35,8 @@ Its extensions need its own builds of libraries, such as GEOS, GDAL and PROJ for
 """
 _RENAMED: Final = "libgeos-c1v5"
 """Debian 12's library, which PGDG's build replaces under another name."""
-_BACKREST: Final = {16: "2.50", 17: "2.54", 18: "2.55.1"}
-"""The oldest pgBackRest that we use for each major version.  Debian 12's refuses all three."""
+_BACKREST: Final = {16: "2.50", 17: "2.54", 18: "2.55.1", 19: "2.59.2"}
+"""The oldest pgBackRest that we use for each major version.  Debian 12's refuses them all."""
 _CLUSTERS: Final = "/etc/postgresql-common/createcluster.d"
 NO_DEFAULT_CLUSTER: Final = f"mkdir -p {_CLUSTERS} && echo 'create_main_cluster = false' > {_CLUSTERS}/flightmode.conf"
 """A drop-in, because a host with another package source already has createcluster.conf."""

@@ -14,7 +14,9 @@ from tests.integration.postgres_server import Machine, need
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("flavour", ["15", pytest.param("18", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "flavour", ["15", pytest.param("18", marks=pytest.mark.slow), pytest.param("19", marks=pytest.mark.slow)]
+)
 async def test_only_a_change_ends_a_segment(flavour: str) -> None:
     need(flavour)
     async with Machine(flavour) as machine:

@@ -37,6 +37,7 @@ from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
 from flightmode.postgres.wal.waldump import SegmentReader
 from hosts import pgbackrest
+from tests.integration.backups_setup import use_newest_pgbackrest
 from tests.integration.major_backups_setup import DAY, PLAN, Board
 from tests.integration.major_steps import of, programs, upgrade_both
 from tests.integration.postgres_server import MEMBERS, Machine, Node, need
@@ -96,16 +97,23 @@ class Site:
 
 
 @pytest.fixture
-async def machine(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Machine]:
-    """A machine with PostgreSQL 15 and 18 side by side, and a pgBackRest that knows both."""
-    need("18")
+def new_major() -> int:
+    return 18
+
+
+@pytest.fixture
+async def machine(new_major: int, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Machine]:
+    """A machine with PostgreSQL 15 and a newer version side by side, and a pgBackRest that knows both."""
+    need(str(new_major))
     if not (pgbackrest.BIN_DIR / "pgbackrest").exists():
         missing = pytest.fail if os.environ.get("CI") else pytest.skip
         missing("Debian 13's pgBackRest is not unpacked: python -m hosts.pgbackrest")
     async with Machine("15") as found:
         monkeypatch.setitem(commands._ENVIRONMENT, "PATH", f"{pgbackrest.BIN_DIR}:/usr/bin")
+        if new_major == 19:
+            use_newest_pgbackrest(monkeypatch)
         (found.base / "programs").mkdir()
-        for major in (15, 18):
+        for major in (15, new_major):
             (found.base / "programs" / str(major)).symlink_to(programs(major).parent)
         try:
             yield found
@@ -123,7 +131,8 @@ async def fail_over(node: Node) -> None:
     await node.server.prepare_primary(("fra",))
 
 
-async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine: Machine) -> None:
+@pytest.mark.parametrize("new_major", [18, 19])
+async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine: Machine, new_major: int) -> None:
     ams, board = await machine.primary(), Board()
     await fail_over(ams)
     fra = await machine.standby("fra", of=ams)
@@ -137,7 +146,7 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
     await site.server.end_segment()
     last_s = await site.note("never archived by the old version")
 
-    await upgrade_both(ams, fra, 18)
+    await upgrade_both(ams, fra, new_major)
     site, other = Site(machine, ams), Site(machine, fra)
     assert OldWal(site.own).is_upgrade_uncommitted()
     for node in (ams, fra):
@@ -178,7 +187,7 @@ async def test_every_moment_on_both_sides_of_an_upgrade_can_be_restored(machine:
         board.found[BackupReport].backups[0].label,
     )
     await check_refusals(site, last_s, TransactionId(2, Lsn.parse(early_lsn)))
-    await check_way_back(machine, last_s, old)
+    await check_way_back(machine, last_s, old, new_major)
     await check_old_version_ends(machine, site, board, last_s)
     assert await site.notes_at(new_s) == [*old, "new"]
 
@@ -191,9 +200,9 @@ async def check_refusals(site: Site, last_s: float, early: TransactionId) -> Non
         await wal.find_transaction(early)
 
 
-async def check_way_back(machine: Machine, last_s: float, old: list[str]) -> None:
+async def check_way_back(machine: Machine, last_s: float, old: list[str], new_major: int) -> None:
     bare = Site(machine, machine.node("lhr"))
-    with pytest.raises(BeforeUpgrade, match="set postgres_major = 18"):
+    with pytest.raises(BeforeUpgrade, match=f"set postgres_major = {new_major}"):
         await restore_into_empty_node(bare.restoring(), bare.choosing(), None, None)
     made = await restore_into_empty_node(bare.restoring(), bare.choosing(), last_s, None)
     await bare.node.start(PostgresRole.PRIMARY)

@@ -29,7 +29,9 @@ async def padded(primary: Node, ending: gradual_segment_padding.SegmentDeadline,
     return (ending.number + 1) * size - at
 
 
-@pytest.mark.parametrize("flavour", ["15", pytest.param("18", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "flavour", ["15", pytest.param("18", marks=pytest.mark.slow), pytest.param("19", marks=pytest.mark.slow)]
+)
 @pytest.mark.slow
 async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour: str) -> None:
     need(flavour)

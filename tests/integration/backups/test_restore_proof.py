@@ -133,7 +133,7 @@ async def test_an_unreadable_segment_fails_a_restore_and_the_named_moment_works(
     assert await batches_in(fra.config) == [1, 2][:intact]
 
 
-@pytest.mark.parametrize("bench", ["15", "18"], indirect=True)
+@pytest.mark.parametrize("bench", ["15", "18", "19"], indirect=True)
 async def test_a_restore_is_exact_with_a_busy_storage_a_cut_record_and_the_users_settings(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -188,7 +188,7 @@ async def _is_usable(bench: Bench) -> bool:
     return time.time() > (await bench.archive.read_contents()).usable_backups[-1].ended_wall_s + 1
 
 
-@pytest.mark.parametrize("bench", ["15", "18"], indirect=True)
+@pytest.mark.parametrize("bench", ["15", "18", "19"], indirect=True)
 async def test_a_database_is_whole_a_moment_before_its_drop(bench: Bench) -> None:
     await bench.primary.sql("CREATE DATABASE shop")
     await back_up(bench)
@@ -200,7 +200,7 @@ async def test_a_database_is_whole_a_moment_before_its_drop(bench: Bench) -> Non
     assert await query_catalogs(bench.copy, "shop", "TABLE public.items") == [(7,)]
 
 
-@pytest.mark.parametrize("bench", ["15", "18"], indirect=True)
+@pytest.mark.parametrize("bench", ["15", "18", "19"], indirect=True)
 async def test_the_users_timeouts_do_not_fail_a_rehearsal(bench: Bench) -> None:
     await bench.primary.sql("CREATE DATABASE shop")
     await bench.primary.sql("ALTER DATABASE shop SET statement_timeout = 1")

@@ -91,7 +91,7 @@ async def test_each_step_of_a_rehearsal_ends_if_it_hangs(leader: Leader, monkeyp
         await leader.archive.restore(scratch.data_dir, label)
 
 
-@pytest.mark.parametrize("machine", ["15", "18"], indirect=True)
+@pytest.mark.parametrize("machine", ["15", "18", "19"], indirect=True)
 async def test_a_slow_clone_goes_on_and_one_that_gets_only_wal_is_ended(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,7 +2,7 @@
 
 from tests.integration.proxy.frames import Wire, words
 
-MAJORS = ("14", "15", "16", "17", "18")
+MAJORS = ("14", "15", "16", "17", "18", "19")
 
 
 def answer(wire: Wire, request: bytes) -> tuple[list[str], list[bytes]]:

@@ -277,7 +277,9 @@ def test_the_first_reader_beside_a_cached_sequence_must_retry(stage: Stage) -> N
             assert answer[1] == answer[-3]
 
 
-@pytest.mark.parametrize("major", [pytest.param("14", marks=slow), "15", pytest.param("18", marks=slow)])
+@pytest.mark.parametrize(
+    "major", [pytest.param("14", marks=slow), "15", pytest.param("18", marks=slow), pytest.param("19", marks=slow)]
+)
 def test_after_a_setval_no_new_client_gets_a_number_that_was_reserved_before(major: str) -> None:
     def take_on_both_servers() -> list[str]:
         with client(stage.proxy.port) as one, client(stage.proxy.port) as two:

@@ -29,7 +29,7 @@ def bench(name: str, *arguments: str) -> str:
     return printed
 
 
-@pytest.mark.parametrize("postgres", ["15", "18"])
+@pytest.mark.parametrize("postgres", ["15", "18", "19"])
 def test_a_dozen_crashes_leave_what_the_clients_were_told(postgres: str) -> None:
     need(postgres)
     printed = bench("replay", "--crashes", "12", "--postgres", postgres, "--seed", "2")
@@ -47,7 +47,7 @@ def test_extensions_and_audit_triggers_make_no_more_requests_of_the_shop_fail() 
     assert "faults: 0" in bench("replay_shop", "--extensions", "--failovers", "1")
 
 
-@pytest.mark.parametrize("postgres", ["15", "18"])
+@pytest.mark.parametrize("postgres", ["15", "18", "19"])
 def test_generated_histories_are_those_of_one_server(postgres: str) -> None:
     need(postgres)
     options = ("--crashes", "25", "--calm", "15", "--postgres", postgres, "--seed", "3")

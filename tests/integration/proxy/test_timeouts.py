@@ -67,7 +67,7 @@ def test_limits_of_time_come_with_a_reload(stage: Stage):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flavour", ["17", "18"])
+@pytest.mark.parametrize("flavour", ["17", "18", "19"])
 def test_pitfall_05_an_expired_transaction_timeout_has_postgres_own_code(flavour: str):
     need(flavour)
     with staged(bin_dir=FLAVOURS[flavour].bin_dir) as new, new.console() as console:

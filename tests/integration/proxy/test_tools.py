@@ -54,8 +54,9 @@ class Stage:
         ("transaction", "15"),
         ("session", "15"),
         pytest.param(("transaction", "18"), marks=pytest.mark.slow),
+        pytest.param(("transaction", "19"), marks=pytest.mark.slow),
     ],
-    ids=["transaction", "session", "transaction-tools-18"],
+    ids=["transaction", "session", "transaction-tools-18", "transaction-tools-19"],
 )
 def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
     pool_mode, tools = request.param
@@ -124,8 +125,8 @@ def dumped(text: str) -> list[str]:
 
 
 def test_pg_restore_makes_it_again(stage: Stage):
-    if ") 18" in stage.run("pg_restore", "--version"):
-        pytest.skip("pg_restore 18 sets what a server of 15 does not have")
+    if ") 15" not in stage.run("pg_restore", "--version"):
+        pytest.skip("a newer pg_restore sets what a server of 15 does not have")
     archive = str(stage.base / "told.dump")
     stage.run("pg_dump", "--table=told", "-Fc", "-f", archive)
     stage.run("psql", "-Xqc", "CREATE DATABASE restored")

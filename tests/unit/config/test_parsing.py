@@ -101,7 +101,7 @@ def test_an_unknown_key_of_a_node_is_found() -> None:
         ("postgres", "data_dir", 3, "found 3, must be a path"),
         ("postgres", "hba", "all", 'found "all", must be a list of tables'),
         ("cluster", "name", "Main X", "must be lower-case letters, digits, - and _"),
-        ("cluster", "postgres_major", 13, "found 13, must be a whole number from 14 to 18"),
+        ("cluster", "postgres_major", 13, "found 13, must be a whole number from 14 to 19"),
         ("tls", "directory", ["a"], 'found ["a"], must be a path'),
     ],
 )

@@ -81,12 +81,12 @@ def test_postgresql_warns_then_rings_and_gets_no_go_past_its_end(
     assert describe_escalation(facts) == expected
     (line,) = list_lines(facts, "support")
     assert line.go == is_go
-    assert is_go or line.remedy == "flightmode upgrade --postgres 18 --plan"
+    assert is_go or line.remedy == "flightmode upgrade --postgres 19 --plan"
 
 
-@pytest.mark.parametrize("major", [14, 18])
+@pytest.mark.parametrize("major", [14, 19])
 def test_no_command_is_advised_that_would_refuse(major: int) -> None:
-    (signal,) = list_signals(build_facts("2031-01-01", postgres_major=major))
+    (signal,) = list_signals(build_facts("2032-01-01", postgres_major=major))
     assert signal.command == "flightmode explain FM892"
 
 

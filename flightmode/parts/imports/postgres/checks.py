@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR
 from flightmode.parts.imports.postgres.copy_database_settings import LOCALES, is_like_c_locale
 from flightmode.parts.imports.postgres.excluded_object_dependents import find_omission_obstacles
 from flightmode.parts.imports.postgres.fact_types import ImportRequest, SourceFacts, TargetFacts, format_name_list
@@ -48,7 +49,12 @@ def find_import_obstacles(theirs: SourceFacts, ours: TargetFacts, request: Impor
     """Yield each reason why the import can't begin, with its remedy."""
     if theirs.major < OLDEST:
         yield f"The source runs PostgreSQL {theirs.major}. An import needs {OLDEST} or later."
-    if theirs.major > ours.major:
+    if theirs.major > NEWEST_MAJOR:
+        yield (
+            f"The source runs PostgreSQL {theirs.major}, and a dump can't go to an older version. "
+            f"This release of Flightmode supports {NEWEST_MAJOR} at most, so it can't import this database."
+        )
+    elif theirs.major > ours.major:
         yield (
             f"The source runs PostgreSQL {theirs.major}, and this cluster runs {ours.major}. "
             f"A dump can't go to an older version: use a cluster with {theirs.major} or later."

@@ -225,7 +225,8 @@ WHERE datname = current_database()
 """
 _CANNOT_FOLLOW: Final = """
 SELECT why FROM (VALUES
-  (current_setting('wal_level') <> 'logical', 'its wal_level is not logical'),
+  (current_setting('wal_level') = 'minimal' OR current_setting('wal_level') = 'replica'
+    AND current_setting('server_version_num')::int < 190000, 'its wal_level is not logical'),
   (pg_is_in_recovery(), 'it is a read replica'),
   (NOT has_database_privilege(current_database(), 'CREATE'),
     'your role lacks CREATE on the database, which a publication needs'),
@@ -233,6 +234,7 @@ SELECT why FROM (VALUES
     'all of its max_replication_slots are in use')
 ) AS checks (applies, why) WHERE applies
 """
+"""From 19 on, a logical slot raises the level `replica` by itself."""
 
 
 async def _query_user_objects(

@@ -10,7 +10,7 @@ from tests.integration.proxy.replay.rig import Rig, primary, rigged
 
 @pytest.fixture(scope="module")
 def major() -> str:
-    """The version of PostgreSQL. `ON_15_AND_18` overrides it."""
+    """The version of PostgreSQL. `ON_SEVERAL_MAJORS` overrides it."""
     return "15"
 
 

@@ -20,7 +20,8 @@ from tests.integration.proxy.stage import PATIENT_LOGINS
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
-ON_15_AND_18 = pytest.mark.parametrize("major", ["15", pytest.param("18", marks=pytest.mark.slow)], scope="module")
+_MAJORS = ["15", pytest.param("18", marks=pytest.mark.slow), pytest.param("19", marks=pytest.mark.slow)]
+ON_SEVERAL_MAJORS = pytest.mark.parametrize("major", _MAJORS, scope="module")
 
 ORDER = "INSERT INTO orders (item, run) VALUES ('tea', nextval('runs'))"
 TEA = b"'tea'"

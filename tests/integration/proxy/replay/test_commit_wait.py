@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, client, execute, extended, frame, parse, query, words
-from tests.integration.proxy.replay.rig import INSERTED, ON_15_AND_18, ORDER, UNKNOWN, Rig, cluster, first, say
+from tests.integration.proxy.replay.rig import INSERTED, ON_SEVERAL_MAJORS, ORDER, UNKNOWN, Rig, cluster, first, say
 from tests.integration.proxy.replay.standby_wait import (
     WAITING,
     assert_outlasts_a_cancel,
@@ -19,7 +19,7 @@ from tests.integration.proxy.replay.standby_wait import (
 from tests.integration.proxy.stage import reloaded
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 slow = pytest.mark.slow
 
 PLACE = f"CREATE PROCEDURE place() LANGUAGE plpgsql AS $$BEGIN {ORDER}; COMMIT; PERFORM pg_sleep({NEVER_S}); END$$"
@@ -103,7 +103,7 @@ def test_the_row_of_a_client_that_hangs_up_stays_hidden_and_a_retry_waits(rig: R
 @pytest.mark.parametrize(("sql", "answer"), [(ORDER, INSERTED), ("CALL place()", ["57014", "I"])], ids=["lone", "call"])
 def test_a_timeout_of_the_server_ends_no_wait(rig: Rig, major: str, sql: str, answer: list[str]) -> None:
     rig.create(PLACE)
-    names = ["statement_timeout", *["transaction_timeout"] * (major == "18" and sql == ORDER)]
+    names = ["statement_timeout", *["transaction_timeout"] * (major != "15" and sql == ORDER)]
     for stored, name in enumerate(names):
         with rig.wire(options=f"-c {name}=2s") as wire:
             with standby_away(rig):

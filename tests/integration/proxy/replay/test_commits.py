@@ -6,7 +6,17 @@ import pytest
 
 from tests.integration.proxy.frames import client, extended, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
-from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, REFUSED, TEA, UNKNOWN, Rig, say
+from tests.integration.proxy.replay.rig import (
+    COMMITTED,
+    INSERTED,
+    ON_SEVERAL_MAJORS,
+    ORDER,
+    REFUSED,
+    TEA,
+    UNKNOWN,
+    Rig,
+    say,
+)
 from tests.integration.proxy.replay.standby_wait import (
     WAITING,
     has_answer,
@@ -14,7 +24,7 @@ from tests.integration.proxy.replay.standby_wait import (
 )
 from tests.wait import until_blocking
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 slow = pytest.mark.slow
 PROTOCOLS = pytest.mark.parametrize("ask", [query, pytest.param(extended, marks=slow)])
 Ask = Callable[[str], bytes]

@@ -8,14 +8,14 @@ from tests.integration.proxy.replay.link import Loss
 from tests.integration.proxy.replay.rig import (
     COMMITTED,
     INSERTED,
-    ON_15_AND_18,
+    ON_SEVERAL_MAJORS,
     ORDER,
     REFUSED,
     Rig,
     say,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, pytest.mark.slow, ON_SEVERAL_MAJORS]
 
 SLOT = "SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')"
 WRITES = {

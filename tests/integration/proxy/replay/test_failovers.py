@@ -9,7 +9,7 @@ from tests.integration.proxy.replay.link import Loss, all_but_ready
 from tests.integration.proxy.replay.rig import (
     COMMITTED,
     INSERTED,
-    ON_15_AND_18,
+    ON_SEVERAL_MAJORS,
     ORDER,
     READ_ORDERS,
     REFUSED,
@@ -22,7 +22,7 @@ from tests.integration.proxy.replay.rig import (
 )
 from tests.wait import until_blocking
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 slow = pytest.mark.slow
 
 RETURNING = "INSERT INTO orders (item) VALUES ('tea') RETURNING key"

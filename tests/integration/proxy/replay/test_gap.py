@@ -4,9 +4,9 @@ import pytest
 
 from tests.integration.proxy.frames import SYNC, bind, execute, parse, query, words
 from tests.integration.proxy.replay.link import Loss
-from tests.integration.proxy.replay.rig import ON_15_AND_18, REFUSED, RETRY, Rig, say
+from tests.integration.proxy.replay.rig import ON_SEVERAL_MAJORS, REFUSED, RETRY, Rig, say
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 slow = pytest.mark.slow
 
 BALANCE = "SELECT balance FROM accounts"

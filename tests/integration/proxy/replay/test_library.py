@@ -70,7 +70,7 @@ def sanitized(major: str, settings: str = "") -> Iterator[Server]:
         assert re.findall(r".*(?:Sanitizer|runtime error|terminated by signal).*", server.log.read_text()) == []
 
 
-@pytest.fixture(scope="module", params=["14", "15", "16", "17", "18"])
+@pytest.fixture(scope="module", params=["14", "15", "16", "17", "18", "19"])
 def major(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -7,10 +7,10 @@ import pytest
 
 from tests.integration.proxy.frames import FLUSH, SYNC, bind, execute, extended, fields, parse, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
-from tests.integration.proxy.replay.rig import INSERTED, ON_15_AND_18, ORDER, TEA, UNKNOWN, Rig, say
+from tests.integration.proxy.replay.rig import INSERTED, ON_SEVERAL_MAJORS, ORDER, TEA, UNKNOWN, Rig, say
 from tests.integration.proxy.replay.standby_wait import WAITING, standby_away
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 
 LONG = "x" * 20_000
 BOUND = bind(values=b"\0\0\0\1" + len(LONG).to_bytes(4) + LONG.encode() + b"\0\0")

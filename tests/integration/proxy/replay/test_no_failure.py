@@ -21,7 +21,7 @@ from tests.integration.proxy.frames import (
 )
 from tests.integration.proxy.replay.rig import (
     INSERTED,
-    ON_15_AND_18,
+    ON_SEVERAL_MAJORS,
     ORDER,
     READ_ORDERS,
     Rig,
@@ -33,7 +33,7 @@ from tests.integration.proxy.replay.standby_wait import (
 )
 from tests.wait import until_blocking
 
-pytestmark = [pytest.mark.integration, ON_15_AND_18]
+pytestmark = [pytest.mark.integration, ON_SEVERAL_MAJORS]
 
 SCHEMA = """
 CREATE TABLE ruled (a int); CREATE RULE r AS ON INSERT TO ruled DO ALSO SELECT NEW.a, 9;

@@ -39,7 +39,8 @@ def test_a_source_of_our_version_that_just_fits_has_no_obstacle_and_no_surprise(
 @pytest.mark.parametrize(
     ("theirs", "ours", "words"),
     [
-        ({"major": 18}, {}, "older version"),
+        ({"major": 19}, {}, "use a cluster with 19"),
+        ({"major": 20}, {}, "supports 19 at most"),
         ({"major": 11}, {}, "12 or later"),
         ({}, {"in_the_way": ["public.users"]}, "not empty: it has public.users"),
         ({}, {"roles": []}, "flightmode provision"),

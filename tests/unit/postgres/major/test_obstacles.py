@@ -1,6 +1,7 @@
 """What prevents a major upgrade has a name, and says what to do."""
 
 from dataclasses import fields, replace
+from itertools import combinations
 
 import pytest
 
@@ -30,9 +31,9 @@ def test_the_disk_needs_room_for_the_catalogs_and_not_for_the_tables() -> None:
 
 
 def test_only_a_later_version_that_is_known_is_accepted() -> None:
-    pairs = [(old, new) for old in range(14, 19) for new in range(14, 20)]
+    pairs = [(old, new) for old in range(14, 20) for new in range(14, 21)]
     accepted = [each for each in pairs if not check_upgrade_path(*each)]
-    assert accepted == [(15, 16), (15, 17), (15, 18), (16, 17), (16, 18), (17, 18)]
+    assert accepted == list(combinations((15, 16, 17, 18, 19), 2))
 
 
 @pytest.mark.parametrize(
