@@ -77,8 +77,9 @@ END $do$;
 """Stands in for each built-in function that the product names, for operators and for catalogs."""
 _SETTINGS = """
 ALTER DATABASE {0} SET search_path = public, pg_catalog; ALTER DATABASE {0} SET role = app;
-ALTER DATABASE {0} SET standard_conforming_strings = off;
 """
+_OLD_STRINGS = "ALTER DATABASE {0} SET standard_conforming_strings = off"
+"""PostgreSQL 19 refuses this."""
 _LINE = re.compile(r"marker (.+?) ran as (\w+) in a session of (\w+)")
 
 
@@ -94,7 +95,8 @@ async def plant(config: PostgresConfig, database: str, objects: str = OBJECTS) -
         await run_statement(link, "SET lock_timeout = 0; SET statement_timeout = 0")
         await run_statement(link, f"ALTER DATABASE {database} OWNER TO app; SET ROLE app")
         shadows = _SHADOWS % _list_called_names()
-        await run_statement(link, _MARK + objects + shadows + _SETTINGS.format(database))
+        settings = _SETTINGS + _OLD_STRINGS if config.pg_major < 19 else _SETTINGS
+        await run_statement(link, _MARK + objects + shadows + settings.format(database))
 
 
 class MarkerLog:

@@ -425,7 +425,8 @@ async def test_no_function_of_the_user_runs_as_the_superuser(machine: Machine) -
     """The planner calls immutable functions in the indexes, checks and statistics of a table."""
     node = await machine.primary()
     await node.sql("ALTER DATABASE postgres SET constraint_exclusion = on")
-    await node.sql("ALTER DATABASE postgres SET standard_conforming_strings = off")
+    if machine.flavour.major < 19:
+        await node.sql("ALTER DATABASE postgres SET standard_conforming_strings = off")
     database = DatabaseLimits(node.config, 5, "postgres")
     async with connected(node) as link:
         await link.execute(f"{USERS_CODE}{TELLS}".encode())

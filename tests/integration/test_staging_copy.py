@@ -84,9 +84,15 @@ OF_PRODUCTION = (
 )
 
 
+def fit_role_name(text: str, major: int) -> str:
+    """PostgreSQL 19 allows no line break in the name of a role."""
+    return text if major < 19 else text.replace("new\nline", "new\tline")
+
+
 async def production(machine: Machine) -> Node:
     node = await machine.primary(parameters=(*SMALL, *OF_PRODUCTION))
-    await run_psql_script(node.config, "postgres", f"SET search_path = public; {CLUSTER}")
+    cluster = fit_role_name(CLUSTER, machine.flavour.major)
+    await run_psql_script(node.config, "postgres", f"SET search_path = public; {cluster}")
     for name, script in (("shop", FAR + SHOP), ("mould", FAR), ("wiki", FAR)):
         await run_psql_script(node.config, name, f"SET search_path = public; {script}")
     await node.sql("ALTER DATABASE wiki ALLOW_CONNECTIONS false")
@@ -98,9 +104,10 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = await production(machine)
+    scrub = fit_role_name(SCRUB, machine.flavour.major)
     async with socket_unit(node) as unit, staged(node, unit) as copying:
         made = await copying.create_copy(
-            StagingUpOptions(time.time() + 600, wishes=StagingContentOptions(SCRUB, None, ("ada",)))
+            StagingUpOptions(time.time() + 600, wishes=StagingContentOptions(scrub, None, ("ada",)))
         )
         (url,), (pooled,) = made["urls"], made["pooled_urls"]
         assert holding(node.config.data_dir, SECRET) != []
@@ -120,7 +127,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         for each in (
             "'app.jwt', 'app.key', 'app.token'",
             "left out: 'postgres'",
-            r"'new\nline'",
+            repr(fit_role_name("new\nline", machine.flavour.major)),
             "superuser: 'run it'",
             "call them: 'peek', 'stamp'",
             "were dropped: 'signs'",
@@ -141,7 +148,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
 
 async def check_roles(url: str, major: int) -> None:
     assert await asked(url, "SELECT count(*) FROM people", user="ada") == [(200,)]
-    assert await asked(url, "SELECT 1", user="new\nline", password="mine") == [(1,)]
+    assert await asked(url, "SELECT 1", user=fit_role_name("new\nline", major), password="mine") == [(1,)]
     for changed in ({"user": "bob"}, {"user": "bob", "password": "old"}, {"user": "postgres"}):
         with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
             await asked(url, "SELECT 1", **changed)
