@@ -9,7 +9,7 @@ import pytest
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.run_commands import run
 from flightmode.errors import UpgradeBlocked, UpgradeFailed
-from tests.integration.backups_setup import backed_up, restored, use_newest_pgbackrest
+from tests.integration.backups_setup import backed_up, by_superuser, restored, use_newest_pgbackrest
 from tests.integration.import_bed import Managed, managed
 from tests.integration.import_setup import Bed, bed
 from tests.integration.live_cluster import live, needs_servers
@@ -47,9 +47,9 @@ async def test_a_cluster_restores_a_moment_before_a_switchover(monkeypatch: pyte
     async with live(LoopbackLab, FLAVOURS["19"], backups=True) as here:
         await backed_up(here)
         leader = (await here.whole()).state.leader
-        await here.sql(leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
+        await by_superuser(here, leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
         moment = datetime.now(UTC).isoformat()
-        await here.sql(leader, "DELETE FROM orders WHERE id > 1")
+        await by_superuser(here, leader, "DELETE FROM orders WHERE id > 1")
         await here.done("switchover")
         await here.whole()
         psql = (await restored(here, leader, "--at", moment)).json["psql"]
