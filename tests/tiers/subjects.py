@@ -61,7 +61,7 @@ SUBJECTS: Mapping[str, str] = {
     "store": "store etcd_* conformance_etcd short_records",
     "tutorial": "three_servers tutorial",
     "undo": "undo* integration/test_changes.py restorer row_sessions",
-    "upgrade": "oldest_supported_release released_names rollout/ upgrade",
+    "upgrade": "checks/test_oldest_supported_release released_names rollout/ stored_data/ upgrade",
     "witness": "witness_wal/ witness_* wal_program complete_standby forced_failover_* long_solo",
     "workers": "worker* *_workers",
 }
