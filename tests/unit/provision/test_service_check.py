@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from flightmode.config import parse_config
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.operations.checks.cluster_health import list_health_problems
 from flightmode.provision.service_probes.service_health_scripts import (
-    PYTHON,
     parse_service_problems,
     render_proxy_probe,
     render_service_check,
@@ -63,7 +63,7 @@ done
 def asked(tmp_path: Path, name: str, etcd: str = "active", python: str = "true") -> tuple[str, ...]:
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
-    text = render_service_check(CONFIG, want(name)).replace(PYTHON, python)
+    text = render_service_check(CONFIG, want(name)).replace(RELEASE_PYTHON, python)
     environment = {"PATH": f"{tmp_path}:/usr/bin:/bin", "ETCD": etcd}
     done = subprocess.run(["sh", "-c", text], capture_output=True, text=True, env=environment)
     return parse_service_problems(done.stdout)
