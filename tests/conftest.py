@@ -90,7 +90,7 @@ def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
 
 @pytest.fixture(autouse=True)
 def no_release_probes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep a command in a unit test from asking made-up addresses for their release.  `only_loopback` misses `ssh`."""
+    """Spare a command in a unit test the failing `ssh` to each made-up address, which would ask for its release."""
     if not file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
         return
     check = import_module("flightmode.operations.checks.supported_release")
@@ -118,6 +118,14 @@ def only_loopback(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
         connect(self, address)
 
     monkeypatch.setattr(socket.socket, "connect", connect_locally)
+    master = import_module("flightmode.remote.ssh_master").SshMaster
+    spawn = master._spawn
+
+    def spawn_locally(self: Any, argv: list[str], prompts: Any) -> None:
+        is_local = argv[-1] == "localhost" or argv[-1].startswith("127.")
+        spawn(self, argv if is_local else [argv[0], "-oProxyCommand=false", *argv[1:]], prompts)
+
+    monkeypatch.setattr(master, "_spawn", spawn_locally)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
