@@ -17,6 +17,8 @@ from flightmode.postgres.system.run_program import run_as_postgres
 
 _CONTROL_BYTES: Final = 8192
 """The size of pg_control in every version."""
+_DAMAGE_WARNINGS: Final = ("CRC checksum does not match", "does not match the version understood")
+"""From PostgreSQL 19 on, pg_controldata doesn't check the sum of a file whose version number is wrong."""
 _DAMAGE_MARK: Final = "flightmode.damaged"
 """A file that says why this directory must be replaced, although PostgreSQL would start on it."""
 
@@ -58,7 +60,7 @@ class DataDirReader:
         except PostgresError as error:
             raise DataUnreadable(str(error)) from None
         # The file of another major version has another layout, and so never the right checksum.
-        if found.major == self._config.pg_major and "CRC checksum does not match" in text:
+        if found.major == self._config.pg_major and any(warning in text for warning in _DAMAGE_WARNINGS):
             raise DataUnreadable("global/pg_control is damaged", case=ErrorCase.DAMAGED)
         data = controldata.parse(text, pg_major=found.major, standby_signal=found.signal, unfinished=found.unfinished)
         self._last = (found, data)
