@@ -11,12 +11,14 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import ReleaseMisconfigured
+from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import News
 from flightmode.operations.rollout.hooks import Rollout
 from flightmode.parts.app.hooks.rollout import HOOKS
 from flightmode.parts.app.operations import apply_app_settings, deploy_connections
 from flightmode.parts.app.provision.units import RUN_SCRIPT, parse_unit_command, render_app_units
+from flightmode.pki.passwords import create_missing_secrets
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.step import AppWork, HostPlan
@@ -105,6 +107,7 @@ class Machine(Scratch):
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     ams = Machine(tmp_path)
+    create_missing_secrets(tmp_path / "secrets", (ORDER_KEY,))
     monkeypatch.setattr(SshHost, "connect", AsyncMock(return_value=ams))
     monkeypatch.setattr(deploy_connections, "fetch_cluster_record", AsyncMock(return_value=None))
     monkeypatch.setattr(apply_app_settings, "restart_drained", AsyncMock(side_effect=RestartedError))
