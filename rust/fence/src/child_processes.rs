@@ -115,10 +115,10 @@ impl Supervisor {
         self.killing = false;
         self.escalation = None;
         self.permission.on_postgres_stopped();
-        if let Some(netcut) = self.resources.netcut.as_mut().filter(|netcut| netcut.is_blocking()) {
-            if let Err(error) = netcut.unblock_port() {
-                log::error(format_args!("could not unblock the port: {error}"));
-            }
+        if let Some(netcut) = self.resources.netcut.as_mut().filter(|netcut| netcut.is_blocking())
+            && let Err(error) = netcut.unblock_port()
+        {
+            log::error(format_args!("could not unblock the port: {error}"));
         }
         log::info("all PostgreSQL processes have exited");
         self.broadcast_event(&json!({"event": "tree_empty"}));

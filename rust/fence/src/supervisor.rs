@@ -201,10 +201,9 @@ impl Supervisor {
 
     fn tell_systemd(&self) {
         if let (Some(systemd), 1) = (&self.resources.systemd, self.tick_count % TELL_SYSTEMD_EVERY)
+            && let Err(error) = systemd.send_beat(self.postgres_role() == Some(Role::Primary))
         {
-            if let Err(error) = systemd.send_beat(self.postgres_role() == Some(Role::Primary)) {
-                log::warning(format_args!("could not notify systemd: {error}"));
-            }
+            log::warning(format_args!("could not notify systemd: {error}"));
         }
     }
 
@@ -302,7 +301,7 @@ impl Supervisor {
         if let Some(heartbeat) = &mut self.resources.heartbeat {
             heartbeat.send(payload);
         }
-        if self.tick_count % PET_EVERY == 0 {
+        if self.tick_count.is_multiple_of(PET_EVERY) {
             self.pet_watchdog();
         }
     }

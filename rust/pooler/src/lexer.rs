@@ -139,10 +139,10 @@ fn drop_repeated_row(found: &mut Vec<Token>) {
         // This parenthesis closes an outer group.
         return;
     }
-    if let [same @ .., Token::Sign(b')'), Token::Values] = before {
-        if same.ends_with(row) {
-            found.truncate(same.len());
-        }
+    if let [same @ .., Token::Sign(b')'), Token::Values] = before
+        && same.ends_with(row)
+    {
+        found.truncate(same.len());
     }
 }
 

@@ -62,7 +62,7 @@ impl ParseSettings {
         let then: Vec<_> = meaning.split(|byte| *byte == 0).collect();
         OF_CONSTANTS.iter().any(|name| {
             let name = name.to_ascii_lowercase().into_bytes();
-            let pair = then.chunks_exact(2).find(|pair| pair[0] == name);
+            let pair = then.as_chunks::<2>().0.iter().find(|pair| pair[0] == name);
             pair.map(|pair| pair[1]) != now.get(&name).map(Vec::as_slice)
         })
     }

@@ -43,8 +43,9 @@ pub fn infers_types(sql: &[u8], types: &[u8]) -> bool {
         })
     };
     // 705 is the type `unknown`, which the server treats like 0.
-    let is_open = |oid: &[u8]| oid == [0; 4] || oid == 705_u32.to_be_bytes();
-    types.chunks_exact(4).any(is_open) || memchr::memchr_iter(b'$', sql).any(|at| number(at) > types.len() / 4)
+    let is_open = |oid: &[u8; 4]| matches!(u32::from_be_bytes(*oid), 0 | 705);
+    let (oids, _) = types.as_chunks();
+    oids.iter().any(is_open) || memchr::memchr_iter(b'$', sql).any(|at| number(at) > oids.len())
 }
 
 /// Whether the SQL may have a constant such as `'now'`. The server turns that into the time of the

@@ -76,12 +76,12 @@ pub async fn cancel_on_server(
         return;
     }
     let target = pool.node_of(server).and_then(|node| shard.node_endpoint(node));
-    if let Some(target) = target {
-        if let Err(wrong) = server::send_cancel(&target, key, CANCEL_WITHIN).await {
-            tracing::warn!("a cancel request failed: {wrong}");
-            // The request may still arrive, and must not hit the next client.
-            pool.machine.borrow_mut().close_at_checkin(server);
-        }
+    if let Some(target) = target
+        && let Err(wrong) = server::send_cancel(&target, key, CANCEL_WITHIN).await
+    {
+        tracing::warn!("a cancel request failed: {wrong}");
+        // The request may still arrive, and must not hit the next client.
+        pool.machine.borrow_mut().close_at_checkin(server);
     }
     let acts = pool.machine.borrow_mut().on_cancel_end(server, shard.now_s());
     pool.apply_actions(shard, acts);

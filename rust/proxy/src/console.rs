@@ -128,7 +128,7 @@ pub async fn serve(
     let id = shard.next_client_id();
     let operator = ConsoleClient {
         database: guest.database.clone(),
-        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        address: address.map_or_default(|address| address.ip().to_string()),
         about: client_details(&guest, shard, address),
     };
     shard.operators.borrow_mut().insert(id, operator);

@@ -114,10 +114,10 @@ fn login_error(sqlstate: &'static str, message: impl Into<String>) -> LoginError
 impl LoginError {
     /// Notes who has asked to log in. A health check may ask, and then send no password message.
     fn with_attempt(mut self, who: ClientKind) -> Self {
-        if let Self::Told { sqlstate, asker, .. } = &mut self {
-            if *sqlstate != "08P01" {
-                *asker = who;
-            }
+        if let Self::Told { sqlstate, asker, .. } = &mut self
+            && *sqlstate != "08P01"
+        {
+            *asker = who;
         }
         self
     }

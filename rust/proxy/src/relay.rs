@@ -188,10 +188,10 @@ impl Relay {
     fn poll(&mut self, cx: &mut Context) -> Poll<WakeReason> {
         // A client and server that are always busy must yield the shard to others now and then.
         ready!(poll_proceed(cx)).made_progress();
-        if std::mem::replace(&mut self.rest, PollState::Awake) == PollState::Asleep {
-            if let Some(woken) = self.try_fast_read() {
-                return Poll::Ready(woken);
-            }
+        if std::mem::replace(&mut self.rest, PollState::Awake) == PollState::Asleep
+            && let Some(woken) = self.try_fast_read()
+        {
+            return Poll::Ready(woken);
         }
         if let Poll::Ready(woken) = self.poll_writes(cx) {
             return Poll::Ready(woken);
@@ -204,13 +204,14 @@ impl Relay {
         if let Some(woken) = self.poll_timers(cx).or_else(|| self.poll_hangup(reads_client, cx)) {
             return Poll::Ready(woken);
         }
-        if let Some(held) = self.phase.server_mut() {
-            if self.to_client.len() < limit && !stalled {
-                match read(&mut held.server.stream, &mut held.server.unread, cx) {
-                    Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(WakeReason::ServerGone),
-                    Poll::Ready(Ok(_)) => return Poll::Ready(WakeReason::FromServer),
-                    Poll::Pending => (),
-                }
+        if let Some(held) = self.phase.server_mut()
+            && self.to_client.len() < limit
+            && !stalled
+        {
+            match read(&mut held.server.stream, &mut held.server.unread, cx) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(WakeReason::ServerGone),
+                Poll::Ready(Ok(_)) => return Poll::Ready(WakeReason::FromServer),
+                Poll::Pending => (),
             }
         }
         if reads_client {

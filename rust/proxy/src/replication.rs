@@ -39,7 +39,7 @@ pub async fn serve_replication(
         secret,
         pool: Rc::clone(&pool),
         at: Rc::clone(&at),
-        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        address: address.map_or_default(|address| address.ip().to_string()),
         events: sender,
         about: client_details(&guest, shard, address),
         replicates: true,

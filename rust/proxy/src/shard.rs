@@ -98,7 +98,7 @@ async fn serve_client(
         );
         return refuse_client(guest.stream, shard, "53200", &words, &who).await;
     }
-    let of_ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
+    let of_ip = ip.map_or_default(|ip| ip.to_string());
     let counted = CountKey {
         user: &guest.user,
         database: &guest.database,

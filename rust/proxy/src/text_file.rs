@@ -28,11 +28,10 @@ fn decode_utf8(data: &[u8]) -> Result<String, Error> {
 
 fn decode_utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
     let damaged = || decode_error("it looks like UTF-16 but is damaged: save it as UTF-8");
-    let (pairs, left) = (data.chunks_exact(2), data.len() % 2);
-    if left != 0 {
+    let (pairs, []) = data.as_chunks() else {
         return Err(damaged());
-    }
-    let units = pairs.map(|pair| unit([pair[0], pair[1]]));
+    };
+    let units = pairs.iter().copied().map(unit);
     char::decode_utf16(units)
         .collect::<Result<String, _>>()
         .map_err(|_| damaged())

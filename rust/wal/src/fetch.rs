@@ -111,10 +111,11 @@ pub async fn fetch_log(options: &FetchOptions) -> io::Result<Value> {
         };
     }
     writer.finish_segment()?;
-    if options.log.is_none() && options.from < begin {
-        if let Err(error) = add_earlier_logs(options, &writer, &mut begin).await {
-            eprintln!("flightmode-wal: an earlier log can't be read: {error}");
-        }
+    if options.log.is_none()
+        && options.from < begin
+        && let Err(error) = add_earlier_logs(options, &writer, &mut begin).await
+    {
+        eprintln!("flightmode-wal: an earlier log can't be read: {error}");
     }
     sync_directory(&options.into)?;
     Ok(json!({
@@ -307,7 +308,7 @@ impl<'a> SegmentWriter<'a> {
         };
         file.write_all(wal)?;
         self.end += wal.len() as u64;
-        if self.end % self.header.segment_bytes == 0 {
+        if self.end.is_multiple_of(self.header.segment_bytes) {
             self.finish_segment()?;
         }
         Ok(())

@@ -230,7 +230,7 @@ impl LogReader {
             return Ok(None);
         }
         let reader = match &mut self.reader {
-            Some(reader) if self.at % self.segment_bytes != 0 => reader,
+            Some(reader) if !self.at.is_multiple_of(self.segment_bytes) => reader,
             place => place.insert(PieceReader::open(&segment_path(&self.dir, self.at), self.at)?),
         };
         let damaged = || invalid_data(format!("the stored WAL is damaged at {}", format_lsn(self.at)));

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use nix::fcntl::{Flock, FlockArg};
 use rustls::{ServerConnection, StreamOwned};
 
 use crate::log::Log;
@@ -53,8 +52,9 @@ impl Shared {
 
 pub fn serve_store(options: ServeOptions) -> io::Result<()> {
     let (dir, address) = (&options.store_dir, (options.host.as_str(), options.port));
-    let opened = std::fs::File::open(dir).map_err(with_subject(dir.display()))?;
-    let _lock = Flock::lock(opened, FlockArg::LockExclusiveNonblock)
+    let locked_dir = std::fs::File::open(dir).map_err(with_subject(dir.display()))?;
+    locked_dir
+        .try_lock()
         .map_err(|_| io::Error::other(format!("another process serves {}", dir.display())))?;
     tls::build_server_config(&options.tls_dir)?;
     let listener = TcpListener::bind(address).map_err(with_subject(format!("port {}", options.port)))?;

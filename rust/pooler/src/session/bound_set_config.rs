@@ -86,10 +86,10 @@ impl Session {
 fn read_bind_parameters(bind: &[u8]) -> Option<Vec<BindValue<'_>>> {
     let (count, rest) = bind.split_first_chunk()?;
     let (formats, rest) = rest.split_at_checked(2 * usize::from(u16::from_be_bytes(*count)))?;
-    let mut formats = formats.chunks_exact(2).cycle();
+    let mut formats = formats.as_chunks::<2>().0.iter().cycle();
     let parameter = |bytes| BindValue {
         bytes,
-        is_binary: formats.next().is_some_and(|format| format != [0, 0]),
+        is_binary: formats.next().is_some_and(|format| *format != [0, 0]),
     };
     // The values have the layout of a row.
     Some(parse_data_row(rest)?.into_iter().map(parameter).collect())

@@ -32,15 +32,15 @@ impl Session {
     pub(super) fn on_error(&mut self, report: &ErrorFields, failed: Option<&SkippedSteps>) {
         self.failed = true;
         let is_refused = is_rejected_before_run(report);
-        if self.replies.is_in_query() {
-            if let Some(query) = self.running.front_mut() {
-                let never_ran = is_refused && query.done == 0;
-                // The server skips the rest of the query.
-                query.done = query.text.statements.len();
-                if never_ran {
-                    let pins = std::mem::take(&mut query.pins);
-                    self.on_message_skipped(pins);
-                }
+        if self.replies.is_in_query()
+            && let Some(query) = self.running.front_mut()
+        {
+            let never_ran = is_refused && query.done == 0;
+            // The server skips the rest of the query.
+            query.done = query.text.statements.len();
+            if never_ran {
+                let pins = std::mem::take(&mut query.pins);
+                self.on_message_skipped(pins);
             }
         }
         let dropped = failed.iter().flat_map(|failed| &failed.dropped);

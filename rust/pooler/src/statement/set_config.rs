@@ -140,8 +140,8 @@ impl SetConfigCalls {
             let &Argument::Parameter(number) = argument else {
                 return 0;
             };
-            let declared = types.chunks_exact(4).nth(usize::from(number).wrapping_sub(1));
-            declared.map_or(0, |oid| u32::from_be_bytes([oid[0], oid[1], oid[2], oid[3]]))
+            let declared = types.as_chunks().0.get(usize::from(number).wrapping_sub(1));
+            declared.map_or(0, |oid| u32::from_be_bytes(*oid))
         };
         self.list.iter().all(|call| {
             let flag = type_of(&call.is_local);

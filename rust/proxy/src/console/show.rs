@@ -300,7 +300,7 @@ fn config_rows(config: &Config) -> Vec<Row> {
         rows
     };
     let plain = serde_json::from_str::<Config>(r#"{"listen":[],"nodes":{}}"#);
-    let defaults = plain.map(|config| flat(&config)).unwrap_or_default();
+    let defaults = plain.map_or_default(|config| flat(&config));
     let row = |(key, value): (String, Option<String>)| {
         let at_start = key.starts_with("listen") || key == "shards" || key == "admin.unix";
         vec![
@@ -468,10 +468,7 @@ fn pool_server_rows(shard: &Rc<ShardState>, pool: &Rc<ServerPool>) -> Vec<Row> {
             seen.client.map(|client| client.0.to_string()).into(),
             key,
             Cell::from(target.filter(|target| target.tls.is_some()).map(|_| "TLS".to_owned())),
-            entry
-                .map(|entry| entry.about.application.clone())
-                .unwrap_or_default()
-                .into(),
+            entry.map_or_default(|entry| entry.about.application.clone()).into(),
             seen.server.0.into(),
             shard.node_name(seen.node).into(),
             match entry {

@@ -203,10 +203,10 @@ pub fn write(stream: &mut Stream, bytes: &mut BytesMut, cx: &mut Context) -> io:
             Poll::Ready(Err(wrong)) => return Err(wrong),
         }
     }
-    if stream.has_buffered_tls() {
-        if let Poll::Ready(Err(wrong)) = Pin::new(stream).poll_flush(cx) {
-            return Err(wrong);
-        }
+    if stream.has_buffered_tls()
+        && let Poll::Ready(Err(wrong)) = Pin::new(stream).poll_flush(cx)
+    {
+        return Err(wrong);
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub fn create_relay(
         secret,
         pool: Rc::clone(&pool),
         at: Rc::clone(&at),
-        address: address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        address: address.map_or_default(|address| address.ip().to_string()),
         events: events_in.clone(),
         about: client_details(&guest, shard, address),
         replicates: false,
@@ -91,9 +91,7 @@ pub fn client_details(guest: &LoggedInClient, shard: &ShardState, address: Optio
     ClientDetails {
         user: guest.user.clone(),
         port: address.map_or(0, |address| address.port()),
-        application: named
-            .map(|(_, value)| String::from_utf8_lossy(value).into_owned())
-            .unwrap_or_default(),
+        application: named.map_or_default(|(_, value)| String::from_utf8_lossy(value).into_owned()),
         tls: guest.stream.tls_version(),
         since_s: shard.now_s(),
     }

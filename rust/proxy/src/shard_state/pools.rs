@@ -300,10 +300,10 @@ async fn open_server(shard: Rc<ShardState>, pool: Rc<ServerPool>, id: ServerId, 
             pool.on_login_refused(&shard, node, &failure);
             shard.on_too_many_connections(node, &pool, &failure);
             // The credential may come from an outdated `auth_query` answer.
-            if matches!(failure.permanent_error(), Some((code, _)) if code.starts_with("28")) {
-                if let Some(auth) = shard.authenticator() {
-                    auth.forget_secret(&pool.key.user);
-                }
+            if matches!(failure.permanent_error(), Some((code, _)) if code.starts_with("28"))
+                && let Some(auth) = shard.authenticator()
+            {
+                auth.forget_secret(&pool.key.user);
             }
             if pool.failure.borrow().as_ref() != Some(&words) {
                 let name = shard.node_name(node);

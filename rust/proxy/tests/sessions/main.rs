@@ -316,7 +316,7 @@ fn pitfall_38_spoiled_sessions_never_panic_hang_or_reach_a_server() {
     while began.elapsed().as_secs_f64() < seconds {
         // In one round of three, only clients are corrupt. Then servers must receive valid
         // messages.
-        stage.hostile((seed % 3 != 0).then_some(seed));
+        stage.hostile((!seed.is_multiple_of(3)).then_some(seed));
         std::thread::scope(|scope| {
             for visitor in 0..VISITORS {
                 let stage = &stage;
@@ -329,7 +329,7 @@ fn pitfall_38_spoiled_sessions_never_panic_hang_or_reach_a_server() {
             }
         });
         assert_eq!(PANICS.load(Ordering::Relaxed), 0, "seed {seed}");
-        if seed % 5 == 0 {
+        if seed.is_multiple_of(5) {
             stage.elect();
         }
         is_well(&stage, seed);

@@ -181,9 +181,7 @@ fn derive_salt(user: &[u8], process_key: &[u8]) -> Vec<u8> {
 
 pub(super) fn hmac_sha256(key: &[u8], message: &[u8]) -> [u8; KEY] {
     // HMAC accepts keys of any length, so this can't fail.
-    Hmac::<Sha256>::new_from_slice(key)
-        .map(|mac| mac.chain_update(message).finalize().into_bytes().into())
-        .unwrap_or_default()
+    Hmac::<Sha256>::new_from_slice(key).map_or_default(|mac| mac.chain_update(message).finalize().into_bytes().into())
 }
 
 pub(super) fn xor(mut left: [u8; KEY], right: &[u8; KEY]) -> [u8; KEY] {

@@ -84,10 +84,10 @@ impl Relay {
 
     /// The server kept a statement that it was told to close, and the proxy has forgotten it.
     fn on_close_skipped(&mut self) {
-        if let Some(held) = self.phase.server_mut() {
-            if held.server.prepared.on_close_skipped() {
-                self.pool.machine.borrow_mut().close_at_checkin(held.id);
-            }
+        if let Some(held) = self.phase.server_mut()
+            && held.server.prepared.on_close_skipped()
+        {
+            self.pool.machine.borrow_mut().close_at_checkin(held.id);
         }
     }
 
