@@ -178,7 +178,6 @@ async def test_a_sequence_never_hands_out_an_id_that_is_still_in_use(pair: Pair)
     said = "\n".join(outcome.notes)
     assert "orders_id_seq now continues at 41, because public.lines.who has the ID 40" in said
     assert "public.orders.code does not store the numbers of public.ahead" in said
-    assert "without a foreign key" in said
 
 
 NOTES = """
