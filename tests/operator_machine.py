@@ -18,7 +18,7 @@ for module, names in (
     (socket, "SO_PEERCRED TCP_USER_TIMEOUT TCP_KEEPIDLE TCP_CORK"),
 ):
     for name in names.split():
-        delattr(module, name)
+        vars(module).pop(name, None)
 
 
 def refuse_linux(event, arguments):
