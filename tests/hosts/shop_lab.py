@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -11,13 +12,14 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from flightmode.model.app.app_paths import CURRENT
 from hosts.commands import run
 from hosts.image import CACHE, made_once
 from hosts.installation import CHECKOUT
 from tests.hosts.machines import FLIGHTMODE, NODES, Ran
-from tests.hosts.web_lab import Shop, lab
+from tests.hosts.web_lab import OLD_DJANGO, Shop, lab
 
 PAGE = CHECKOUT / "docs" / "tutorial" / "shop.md"
 EXAMPLE = CHECKOUT / "examples" / "shop"
@@ -98,14 +100,18 @@ def make_wheels_layer(python: str = "3.11", more: tuple[str, ...] = ()) -> Path:
     lines = (EXAMPLE / "requirements.txt").read_text().splitlines()
     # redis-py needs async-timeout on Debian 12's Python, and pip judges that by its own Python.
     wanted = ["uv", "setuptools", "async-timeout", *more, *(line for line in lines if line[:1].isalpha())]
-    pins = CHECKOUT / "requirements" / "constraints.txt"
+    pins = (CHECKOUT / "requirements" / "constraints.txt").read_text()
+    # Django 6 does not run on Debian 12's Python.
+    pins = re.sub(r"(?mi)^django==.*", OLD_DJANGO, pins) if python == "3.11" else pins
 
     def make(draft: Path) -> None:
-        options = ("-q", "--only-binary=:all:", f"--python-version={python}", f"--constraint={pins}")
-        run(sys.executable, "-m", "pip", "download", *options, f"--dest={draft / _WHEELS}", *wanted)
+        with NamedTemporaryFile("w") as file:
+            print(pins, file=file, flush=True)
+            options = ("-q", "--only-binary=:all:", f"--python-version={python}", f"--constraint={file.name}")
+            run(sys.executable, "-m", "pip", "download", *options, f"--dest={draft / _WHEELS}", *wanted)
         for name, text in _SETTINGS.items():
             (draft / name).parent.mkdir(parents=True, exist_ok=True)
             (draft / name).write_text(text)
 
-    digest = hashlib.sha256(f"{wanted}{_SETTINGS}{pins.read_text()}".encode()).hexdigest()
+    digest = hashlib.sha256(f"{wanted}{_SETTINGS}{pins}".encode()).hexdigest()
     return made_once(CACHE, f"wheels-{python}-{digest[:8]}", make)

@@ -25,7 +25,7 @@ PROGRAMS = ("flightmode", "(umask")
 """The first words of the page's commands."""
 ELSEWHERE = {
     "./dev test --stories": "runs this very test",
-    "uv tool install --python '>=3.11' .": "whoever runs the test has Flightmode already",
+    "uv tool install --python 3.14 .": "whoever runs the test has Flightmode already",
 }
 """The commands, and the first lines of blocks, that the story does not run, with the reason."""
 SHOWN = ("ams is primary", "WAIT: nothing to fix")

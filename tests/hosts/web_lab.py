@@ -3,14 +3,13 @@
 import asyncio
 import re
 import shlex
-import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from importlib.metadata import version
-from importlib.util import find_spec
 from pathlib import Path
 
 import tomlkit
@@ -27,6 +26,7 @@ from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.parts.entry.operations.node_requests import fetch_overview
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import write_private
+from hosts.commands import run
 from hosts.image import CACHE, image_with_packages, made_once
 from hosts.installation import installation
 from hosts.machine import Disk
@@ -42,7 +42,8 @@ LIFETIME_S = 240
 OLD_SERVER = "127.0.0.1"
 """In DNS before the move.  No customer is sent there."""
 
-_LIBRARIES = ("django", "asgiref", "sqlparse", "gunicorn")
+OLD_DJANGO = "django==5.2.20"
+"""The newest that an application can run on Debian 12's Python."""
 _PYTHON = "/opt/flightmode/current/bin/python3"
 """It has psycopg."""
 _PSQL = "runuser -u postgres -- psql -h /run/flightmode/postgres -At"
@@ -232,13 +233,11 @@ def lab_of(
 
 
 def _libraries() -> Path:
-    """Return a layer with this environment's Django and gunicorn, which are pure Python."""
+    """Return a layer with Django and gunicorn for Debian 12's Python."""
+    wanted = (OLD_DJANGO, f"gunicorn=={version('gunicorn')}")
 
     def make(draft: Path) -> None:
-        for name in _LIBRARIES:
-            spec = find_spec(name)
-            assert spec is not None
-            assert spec.origin is not None
-            shutil.copytree(Path(spec.origin).parent, draft / "opt/shop/lib" / name)
+        options = ("-q", "--only-binary=:all:", "--python-version=3.11", "--no-compile")
+        run(sys.executable, "-m", "pip", "install", *options, f"--target={draft / 'opt/shop/lib'}", *wanted)
 
-    return made_once(CACHE, "-".join(("shop", *map(version, _LIBRARIES))), make)
+    return made_once(CACHE, "-".join(("shop", *wanted)).replace("==", "-"), make)

@@ -69,7 +69,7 @@ def test_the_backup_settings_can_be_pasted_to_the_end() -> None:
 def test_commands_are_found_in_blocks_and_in_sentences() -> None:
     text = "```\nflightmode a\nflightmode b\n```\n`flightmode c` and `./dev test --stories`"
     assert commands(text) == ["flightmode a", "flightmode b", "flightmode c"]
-    assert commands("```\nuv tool install --python '>=3.11' .\npip install x\n```\n") == []
+    assert commands("```\nuv tool install --python 3.14 .\npip install x\n```\n") == []
     assert commands("`flightmode b`\n```\nflightmode a\n```\n") == ["flightmode b", "flightmode a"]
 
 
