@@ -138,6 +138,7 @@ def serves(address: str, filer: int, s3: int) -> bool:
     try:
         urllib.request.urlopen(urllib.request.Request(where, method="POST"), timeout=5).close()
     except urllib.error.HTTPError as refusal:
+        refusal.close()
         if refusal.code != HTTPStatus.CONFLICT:
             return False
     except OSError:
