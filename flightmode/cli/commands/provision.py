@@ -105,7 +105,7 @@ def provision(
         backup = replace(backup, is_production_gone=takes_traffic or runs_jobs)
         _refuse_production_work(cluster_dir, takes_traffic=takes_traffic, runs_jobs=runs_jobs)
     _warn_about_project(cluster_dir, report)
-    _refuse_old_cluster(cluster_dir, backup)
+    _refuse_old_cluster(cluster_dir, names, backup)
     if plan:
         show_plan(asyncio.run(preview_plans(cluster_dir, names, report, backup=backup)), json=json)
         return
@@ -128,10 +128,10 @@ def provision(
         report(_describe_skipped_updates(cluster_dir))
 
 
-def _refuse_old_cluster(cluster_dir: ClusterDir, backup: BackupStartPoint | None) -> None:
+def _refuse_old_cluster(cluster_dir: ClusterDir, names: Sequence[str], backup: BackupStartPoint | None) -> None:
     """A restore makes a new cluster, whatever release the surviving machines have."""
     if backup is None:
-        asyncio.run(require_supported_release(cluster_dir))
+        asyncio.run(require_supported_release(cluster_dir, needed=names))
 
 
 def _describe_skipped_updates(cluster_dir: ClusterDir) -> str:

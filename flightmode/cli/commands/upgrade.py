@@ -95,7 +95,8 @@ def upgrade(
     cluster_dir = load_cluster_dir(config)
     if not plan:
         asyncio.run(require_no_flight(cluster_dir, during_flight=during_flight))
-    asyncio.run(require_supported_release(cluster_dir))
+    installs_release = postgres is None and not system
+    asyncio.run(require_supported_release(cluster_dir, needed=cluster_dir.machines if installs_release else ()))
     if postgres is not None:
         command = major_upgrade_dialog.build_upgrade_command(cluster_dir, postgres, wait_s=wait_s, json=json)
         if plan:

@@ -6,8 +6,8 @@ from typing import Final
 
 _UNTAGGED: Final = {"0.3.0": "0.3.0.dev202701051755"}
 """The version that each release's commit builds as in a clone without its tag."""
-_CE759504: Final = "0.4.0.dev202701081306+gce759504"
-"""The released build on the way to 0.4.0."""
+_CE759504: Final = "0.4.0.dev202701081306"
+"""The version of ce759504, the released build on the way to 0.4.0."""
 
 
 def is_older(release: str, version: str) -> bool:
@@ -17,7 +17,7 @@ def is_older(release: str, version: str) -> bool:
 
 def is_after_ce759504(release: str) -> bool:
     """Whether a release is newer than that build.  One on the way to 0.4.0 without a date, `dev0`, counts as newer."""
-    return not is_older(release, "0.4.0.dev0") and not release.startswith(_CE759504)
+    return is_older(_CE759504, release) or release.startswith("0.4.0.dev0+")
 
 
 def _rank_release(name: str) -> tuple[float, ...]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from collections.abc import Collection
 from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
@@ -24,14 +25,21 @@ from flightmode.remote.ssh import SshHost
 _PROBE_WITHIN_S: Final = 60.0
 
 
-async def require_supported_release(cluster_dir: ClusterDir) -> None:
+async def require_supported_release(cluster_dir: ClusterDir, *, needed: Collection[str] = ()) -> None:
     """Raise ClusterTooOld.  It asks all machines, also those that the command leaves alone.
 
-    A machine that doesn't answer is left out: the command may be its repair, and fails by itself if it needs it.
+    A machine that doesn't answer is left out, because the command may be its repair.  But for one of `needed`, which
+    are to get this release, it raises HostUnreachable: that machine could be too old, and answer a moment later.
     """
     names = cluster_dir.machines
-    answers = await asyncio.gather(*(_read_upgrade_state(cluster_dir, name) for name in names))
-    required = find_required_upgrade({name: state for name, state in zip(names, answers, strict=True) if state})
+    answers = await asyncio.gather(*(_read_upgrade_state(cluster_dir, name) for name in names), return_exceptions=True)
+    states: dict[str, UpgradeState] = {}
+    for name, answer in zip(names, answers, strict=True):
+        if isinstance(answer, UpgradeState):
+            states[name] = answer
+        elif isinstance(answer, BaseException) and (name in needed or not isinstance(answer, HostUnreachable)):
+            raise answer
+    required = find_required_upgrade(states)
     if required is None:
         return
     repository = find_repository(distribution("flightmode").read_text("direct_url.json"))
@@ -41,15 +49,19 @@ async def require_supported_release(cluster_dir: ClusterDir) -> None:
 
 
 async def _read_upgrade_state(cluster_dir: ClusterDir, name: str) -> UpgradeState | None:
+    """Raises HostUnreachable.  None: the login is refused, which lasts, and which the command explains better."""
     try:
         host = await SshHost.connect(name, cluster_dir.host_of(name), ssh_login_of(cluster_dir, name))
         try:
             answer = await host.run(UPGRADE_STATE_PROBE, within_s=_PROBE_WITHIN_S)
         finally:
             await host.close()
-    except HostUnreachable, HostRefused, HostKeyChanged:
+    except HostRefused, HostKeyChanged:
         return None
-    return parse_upgrade_state(answer.out, is_database_node=name in list_database_nodes(cluster_dir.config))
+    state = parse_upgrade_state(answer.out, is_database_node=name in list_database_nodes(cluster_dir.config))
+    if answer.status != 0 or (state.running.installed and state.running.unknown):
+        raise HostUnreachable(f"{name}: its processes could not be listed, so their release is unknown. Try again")
+    return state
 
 
 def find_repository(direct_url: str | None) -> str | None:

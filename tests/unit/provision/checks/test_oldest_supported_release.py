@@ -8,10 +8,12 @@ import socket
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import tomlkit
 
+from flightmode.errors import HostUnreachable
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES, HostProcess
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.operations.checks import supported_release
@@ -26,6 +28,8 @@ from flightmode.provision.checks.oldest_supported_release import (
 )
 from flightmode.provision.desired.desired_state import ETC
 from flightmode.provision.facts.probe_process_releases import HostProcesses
+from flightmode.remote.port import RemoteCommandResult
+from flightmode.remote.ssh import SshHost
 from tests.unit.commands import flightmode
 
 OLD = "0.3.0.dev202701041445+g29227828-ab"
@@ -80,6 +84,11 @@ def test_a_machine_that_has_outlived_a_restore_may_catch_up() -> None:
     assert find_required_upgrade({"ams": node(NEW), "fra": node(NEW), "web": app("0.1.0-ab")}) is None
 
 
+@pytest.mark.parametrize("release", [OLDEST, "0.4.0.dev202701061200+g12345678-ab", CE759504])
+def test_nodes_up_to_ce759504_do_not_excuse_an_old_machine(release: str) -> None:
+    assert find_required_upgrade({"ams": node(release), "web": app("0.1.0-ab")}) is not None
+
+
 def test_a_regained_directory_is_installed_first() -> None:
     required = RequiredUpgrade(("ams is old",), "efdf1e11", ())
     text = describe_required_upgrade(required, None, "/a b/f.toml", has_new_ca=True)
@@ -131,10 +140,33 @@ def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
     return path
 
 
-async def test_unreachable_machines_are_no_obstacle(toml: Path) -> None:
+async def test_an_unreachable_machine_is_an_obstacle_only_if_it_is_to_get_the_release(toml: Path) -> None:
     cluster_dir = load_cluster_dir(toml)
-    assert await supported_release._read_upgrade_state(cluster_dir, "ams") is None
     await supported_release.require_supported_release(cluster_dir)
+    with pytest.raises(HostUnreachable, match="fra"):
+        await supported_release.require_supported_release(cluster_dir, needed=["fra"])
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        RemoteCommandResult(137, "", "killed by a signal"),
+        RemoteCommandResult(0, f"installed {RELEASES}/{OLDEST}\nunknown flightmode-proxy.service\n", ""),
+    ],
+)
+@pytest.mark.parametrize("command", ["upgrade --plan", "provision --only fra --plan"])
+def test_a_failed_probe_stops_the_installation_of_the_release(
+    toml: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    answer: RemoteCommandResult,
+    command: str,
+) -> None:
+    host = AsyncMock(run=AsyncMock(return_value=answer))
+    monkeypatch.setattr(SshHost, "connect", AsyncMock(return_value=host))
+    ran = flightmode(capsys, *command.split(), "--config", toml)
+    assert ran.status == HostUnreachable.exit_status
+    assert "their release is unknown" in " ".join(ran.err.split())
 
 
 def test_the_commands_refuse_before_they_touch_the_directory(
