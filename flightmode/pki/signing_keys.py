@@ -5,7 +5,7 @@ import os.path
 from pathlib import Path
 
 from flightmode.errors import FileMissing
-from flightmode.model.cluster.signing_keys import ORDER_KEY, OrderKeys, parse_order_keys
+from flightmode.model.cluster.signing_keys import ACCEPT_UNSIGNED, ORDER_KEY, OrderKeys, parse_order_keys
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import read_private_text, write_private
 
@@ -23,6 +23,7 @@ def read_or_create_order_keys(home: Path) -> OrderKeys:
     """Return the keys of the cluster's directory.  One that was saved before orders were signed gets its first key.
 
     That key follows from the CA's key, so that two copies of the directory create the same one.
+    If the directory's old cluster still runs, its upgrade to 0.3.0 signs the stored records only at `ACCEPT_UNSIGNED`.
     Raises FileMissing, FileUnsafe.
     """
     path = home / "secrets" / ORDER_KEY
@@ -30,5 +31,5 @@ def read_or_create_order_keys(home: Path) -> OrderKeys:
         authority = home / "ca" / "ca.key"
         seed = read_private_text(authority) if authority.exists() else generate_secret()
         key = hmac.digest(seed.encode(), b"flightmode order key", "sha256").hex()
-        write_private(path, OrderKeys((key,)).render_file())
+        write_private(path, f"{key}\n{ACCEPT_UNSIGNED}\n")
     return read_order_keys(path.parent)

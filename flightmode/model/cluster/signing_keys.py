@@ -6,7 +6,7 @@ from typing import Final
 ORDER_KEY: Final = "order-key"
 """The file in secrets/.  It has one word a line."""
 ACCEPT_UNSIGNED: Final = "accept-unsigned"
-"""A word that is no key.  A directory that was saved during an upgrade to 0.3.0 or earlier may have it."""
+"""A word that is no key.  In the cluster's directory, it tells 0.3.0 that etcd may have unsigned records."""
 
 
 @dataclass(frozen=True, slots=True)
