@@ -381,7 +381,7 @@ class _Follower:
             text = f"the command was cut off on {name}, by a reboot for example. {_ALL_OR_NOTHING}"
             raise CommandCutOff(text if not self.command.only_reads else f"the command was cut off on {name}")
         if status == RequestUnfinished.exit_status and self.command.overwrites:
-            # That status tells a script to repeat the command.  An older release uses it even after a change.
+            # That status tells a script to repeat the command.  The node may use it after a change, too.
             err.print(f"The command has ended on {name}. Typed again, it runs a second time: look at the data first.")
             return RequestRefused.exit_status
         if status == _TERMINATED:
@@ -404,7 +404,7 @@ class _Follower:
                     case {"out": str(text)}:
                         _write_text("out", text)
                     case {"err": str(text)}:
-                        # An older release invites a retry even after it has changed the data.
+                        # An error that invites a retry may come after the data has changed.
                         _write_text("err", _withdraw_retry(text) if self.command.overwrites else text)
                         if self.command.asks and not text.endswith("\n"):
                             self._asked.set()

@@ -47,7 +47,6 @@ from flightmode.errors.backup import (
     StoredFileDiffers,
     UndoBlocked,
     UndoRefused,
-    UndoUnknown,
     WitnessWalUnavailable,
 )
 from flightmode.errors.base import FlightmodeError, read_code
@@ -434,7 +433,6 @@ __all__ = [
     "TemporaryFilesGrow",
     "UndoBlocked",
     "UndoRefused",
-    "UndoUnknown",
     "UnexpectedError",
     "UpgradeBlocked",
     "UpgradeFailed",

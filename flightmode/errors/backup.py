@@ -120,15 +120,6 @@ class ChangesIncomplete(ArchiveError):
     code = "FM913"
 
 
-class UndoUnknown(ArchiveError):
-    """The connection broke during an older release's undo. It has changed either everything or nothing."""
-
-    code = "FM914"
-    exit_status = 75
-    retry = True
-    hint = "flightmode status"
-
-
 class FailedAfterRestore(ArchiveError):
     """A restore or an undo has changed the data, or may have, and then something failed. Do not just repeat it."""
 

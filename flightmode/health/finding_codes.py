@@ -346,13 +346,6 @@ class ProxySharesUser(Shortfall):
     hint = "flightmode explain FM637"
 
 
-class UnsignedOrdersAccepted(Shortfall):
-    """Nodes of an earlier release still obey unsigned orders, because their upgrade is not finished."""
-
-    code = "FM638"
-    hint = "flightmode explain FM638"
-
-
 class RenewalUnfinished(Shortfall):
     """A renewal of the secrets is running, or has stopped."""
 

@@ -10,7 +10,9 @@ RELEASED = sorted((Path(__file__).parent / "released").glob("*.txt"))
 RETIRED = (
     "error FM552 ",
     "error FM560 ",
+    "error FM638 ",
     "error FM674 ",
+    "error FM914 ",
     "route POST /clients",
 )
 """The beginnings of lines that only a program older than 0.3.0 could use or cause."""

@@ -77,9 +77,7 @@ class Telegram:
         acknowledged = []
         for press in await self._fetch_button_presses():
             ack_id, _, sender_tag = str(press.get("data", "")).partition(" ")
-            # The buttons of older releases have no tag.
-            is_ours = sender_tag in ("", self._sender_tag)
-            if is_ours and (ack_id, _extract_chat_id(press.get("message"))) in awaited:
+            if sender_tag == self._sender_tag and (ack_id, _extract_chat_id(press.get("message"))) in awaited:
                 acknowledged.append(ack_id)
                 await self._answer_button_press(press["id"])
         return acknowledged

@@ -105,7 +105,7 @@ def library_step(wanted: DesiredHost) -> ProvisionStep:
 
 
 def rebuild_step(config: Config, major: int) -> ProvisionStep:
-    """Build the node's own sources for a new minor or major version.  An older release has none."""
+    """Build the node's own sources for a new minor or major version.  A node of 0.3.0 has no builder."""
     build = _builder_command("install", _find_bin_dir(config, major), config.postgres.user)
     return ProvisionStep(f"{BUILD_LIBRARY} {major}", f"set -e\n[ -e {BUILDER} ] || exit 0\n{_GET_COMPILER}\n{build}")
 

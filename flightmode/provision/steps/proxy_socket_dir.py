@@ -102,7 +102,8 @@ def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = 
 
     It takes over an empty directory, such as the one that Docker creates for a missing volume.  One
     with other files keeps its owner.  `private` are parents that only the user may enter.
-    `former` is the user of an older release's proxy.  The unit gives the proxy that user's group.
+    `former` is PostgreSQL's user, who runs the proxy until it gets its own (FM637).
+     The unit gives the proxy that user's group.
     """
     parents = "".join(sh(t'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n') for path in private)
     is_long = len(os.fsencode(socket)) > SOCKET_PATH_BYTES
@@ -128,7 +129,7 @@ def render_socket_dir_script(socket: Path, user: str, private: Sequence[Path] = 
 def _render_access_grant(socket: Path, former: str) -> str:
     """Render the lines that let the user into a directory in which `former` can write.
 
-    A directory that an older release has made changes its owner.  That waits until systemd has
+    A directory that was made for `former` changes its owner.  That waits until systemd has
     loaded the new unit, so that the old proxy can restart.  The operator's directories keep their
     owner and group, by which clients may reach the socket, and get an ACL.
     """

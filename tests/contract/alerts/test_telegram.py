@@ -31,7 +31,7 @@ async def test_two_clusters_on_one_bot_get_their_own_presses_and_change_nothing(
             assert list(await shop.fetch_acks(ASKED)) == []
         assert list(await blog.fetch_acks(ASKED)) == [ALARM.question]
         bot.press(ALARM.question)
-        assert list(await shop.fetch_acks(ASKED)) == [ALARM.question], "an older release's button"
+        assert list(await shop.fetch_acks(ASKED)) == [], "a button without a tag belongs to neither"
         await shop.close()
         await blog.close()
     assert len(bot.updates) == 5

@@ -1,4 +1,4 @@
-"""Names the secrets that an older release has installed with `${NAME}` as text, and whose value therefore changes."""
+"""Names the secrets that 0.3.0 or ce759504 has installed with `${NAME}` as text, and whose value therefore changes."""
 
 import io
 from collections.abc import Sequence
@@ -43,7 +43,7 @@ async def warn_of_changing_secrets(cluster_dir: ClusterDir, hosts: Sequence[Desi
 
 
 def _render_unexpanded_lines(path: Path) -> dict[str, str]:
-    """Return the line that an older release has installed for each variable with a reference."""
+    """Return the line that those releases have installed for each variable with a reference."""
     try:
         text = decode_text_file(path.read_bytes())
     except OSError, ValueError:

@@ -24,7 +24,7 @@ _log = structlog.get_logger("proxy.runner")
 _AFTER_WAKING_S: Final = 0.25
 _AFTER_SILENCE_S: Final = 1.0
 _AFTER_REFUSAL_S: Final = 5.0
-"""A node of an older release refuses every time."""
+"""A refusal is likely to be repeated."""
 
 
 class RunnerWaker:

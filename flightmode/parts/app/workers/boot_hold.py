@@ -56,7 +56,7 @@ async def ask_wanted_release(client: NodeApiClient, urls: Sequence[str], within_
                 case 200, {"release": str(name)} if name:
                     return WantedRelease(name, is_answered=True)
                 case 200 | 404, _:
-                    # A node of an older Flightmode answers 404.
+                    # A node that `provision` has not given [app] yet answers 404.
                     is_answered = True
         return WantedRelease(is_answered=is_answered)
     finally:

@@ -131,7 +131,7 @@ def _list_log_scripts(cluster_dir: ClusterDir, name: str, from_s: float, to_s: f
         # Whole files, because a line may refer to an earlier one.
         journal = _rotated_logs_script(state_dir / "journal.jsonl", first, last)
         yield "journal.jsonl", _wrap_to_run_as_owner(state_dir, journal)
-        # An older release keeps no archive.
+        # There is no archive before the first decision is archived.
         has_archive = sh(t'set -- {state_dir / ARCHIVE}*; [ -e "$1" ] || exit 0')
         archive = _rotated_logs_script(state_dir / ARCHIVE, first, last)
         yield ARCHIVE, _wrap_to_run_as_owner(state_dir, f"{has_archive}; {archive}")

@@ -166,7 +166,7 @@ async def test_the_access_log_is_read_across_its_files(
     command = sources.past_lines_command(config, find_source(config, "access"), "fra", LogPeriod(9))
     shell = await asyncio.to_thread(subprocess.run, ["sh", "-c", command], capture_output=True, text=True, check=False)
     assert (shell.returncode, shell.stderr) == (1, f"{sources.NO_ACCESS_LOG}\n")
-    with pytest.raises(FileMissing, match="older release"):
+    with pytest.raises(FileMissing, match="no access log on this machine"):
         local.refuse_missing_access_log(servers.home / "access.log")
     servers.toml.write_text(f"{servers.toml.read_text()}access_log = false\n")
     assert "entry.access_log = false" in (await servers.type_logs(capsys, "--access")).err
