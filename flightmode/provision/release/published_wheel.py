@@ -26,7 +26,7 @@ from flightmode.version import STAMP
 
 def name_wheel(version: str, machine: str) -> str:
     """Return the name that `./dev wheel` gives the wheel for this processor."""
-    return f"flightmode-{version}-cp311-abi3-manylinux_2_28_{machine}.whl"
+    return f"flightmode-{version}-cp314-abi3-manylinux_2_28_{machine}.whl"
 
 
 def compute_pin(binaries: Binaries) -> str:

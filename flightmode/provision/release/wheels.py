@@ -161,7 +161,7 @@ def _read_prebuilt_binaries(wheel: Path, source: ReleaseSource) -> Binaries:
 
 def _build_wheel(source: ReleaseSource, binaries: Binaries, machine: str) -> Files:
     """Return Flightmode's wheel under its file name."""
-    stem, tag = f"flightmode-{source.version}", f"cp311-abi3-linux_{machine}"
+    stem, tag = f"flightmode-{source.version}", f"cp314-abi3-linux_{machine}"
     programs = {f"{stem}.data/scripts/{FENCE}": binaries.fence, f"{stem}.data/scripts/{WAL}": binaries.wal}
     header = f"Wheel-Version: 1.0\nGenerator: flightmode\nRoot-Is-Purelib: false\nTag: {tag}\n"
     files = {**source.package, EXTENSION_IN_WHEEL: binaries.extension, **programs}
