@@ -287,7 +287,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
 
 WAITS = (
     "wait_for_new_member",
-    *("_reload_and_await_health", "wait_until_serving", "_finish_release", "wait_for_proxies"),
+    *("_reload_and_await_health", "wait_until_serving", "verify_release", "wait_for_proxies"),
     "promote_learners",
 )
 
