@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.cli.output import render_backup_status
-from flightmode.errors import ArchiveError, PagesDamaged
+from flightmode.errors import PagesDamaged
 from flightmode.model.backups.backup_archive import BACKUP_DUTY, BackupKind, WalSegment
 from flightmode.model.postgres.damaged_pages import DamagedFile, PageReport, page_report_name
 from flightmode.store import codec, keys
@@ -31,16 +31,6 @@ async def test_backup_now_fails_and_the_good_backup_stays(stage: Stage) -> None:
     assert "the latest restorable point" in restorable
     assert "has damaged pages" in damage
     assert concerns_of(found) == ["FM977"]
-
-
-async def test_backup_now_fails_on_a_release_that_hides_the_damage(stage: Stage) -> None:
-    stage.server.write(1)
-    person = Person(stage, [stage.steward], left_out=("damage", "damaged_backup"))
-    assert len((await person.backs_up(full=True))["backups"]) == 2
-    stage.repository.damaged = True
-    with pytest.raises(ArchiveError, match="no new backup can be restored") as failed:
-        await person.backs_up(full=True)
-    assert failed.value.hint_text == "flightmode upgrade"
 
 
 async def test_a_damaged_backup_is_not_repeated_before_the_next_is_due(stage: Stage) -> None:

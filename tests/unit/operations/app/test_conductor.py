@@ -503,10 +503,10 @@ async def test_a_machine_s_clock_can_t_make_its_copy_outlast_later_deploys(
 
 
 @pytest.mark.usefixtures("app_machines")
-async def test_a_catch_up_does_not_undo_a_rollback_from_a_computer_without_the_key(cluster: Cluster) -> None:
+async def test_a_catch_up_does_not_undo_a_rollback_from_a_computer_with_an_outdated_key(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     keys = cluster.keys
-    cluster.keys = ()
+    cluster.keys = ("a key that has been renewed since",)
     await roll_back_on_ams_alone(cluster)
     cluster.keys = keys
     await cluster.order(OrderKind.CATCH_UP)

@@ -30,6 +30,7 @@ from flightmode.parts.undo.repair.row_repair import RowRepair
 from flightmode.parts.undo.repair.transaction_diff import TransactionDiff
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.table_restore_outcome import SourceTable, TableRestoreOutcome
+from flightmode.postgres.sql.templates import Statement, render_sql
 from flightmode.postgres.wal.table_name_history import CatalogHistory, DestructiveEvent
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -182,11 +183,11 @@ async def test_a_database_may_be_retried_only_until_it_gets_its_name(
 ) -> None:
     server_is_gone = False
 
-    async def query_catalogs(_: UndoDatabase, *statements: str) -> list[tuple[int]]:
+    async def query_catalogs(_: UndoDatabase, *statements: Statement) -> list[tuple[int]]:
         nonlocal server_is_gone
         if server_is_gone:
             raise PostgresError("still gone")
-        if any(failing in statement for statement in statements):
+        if any(failing in render_sql(statement) for statement in statements):
             server_is_gone = True
             raise PostgresError("gone")
         return [(100,)]

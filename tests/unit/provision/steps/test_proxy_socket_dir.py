@@ -102,11 +102,10 @@ def test_the_sandbox_opens_for_the_directory(directory: str, line: str) -> None:
     assert takeover_or_restart_command(directory) in commands
 
 
-@pytest.mark.parametrize(("name", "does"), [(".", "grep"), ("hidden", "systemctl restart")])
+@pytest.mark.parametrize(("name", "does"), [(".", "systemctl reload"), ("hidden", "systemctl restart")])
 def test_only_a_proxy_that_lacks_the_directory_is_restarted(tmp_path: Path, name: str, does: str) -> None:
-    # `grep` is the first command of a takeover.
     fakes = """systemctl() { if [ "$1" = show ]; then echo $$; else echo "systemctl $1"; fi; }
-grep() { echo grep; exit; }
+timeout() { :; }
 """
     argv = ["sh", "-c", fakes + takeover_or_restart_command(str(tmp_path / name))]
     assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == f"{does}\n"
