@@ -1,4 +1,4 @@
-"""Unpacks the libraries of Debian 12 for ARM, and a qemu-user that runs programs in it.
+"""Unpacks the libraries of Debian 12 for ARM, and a qemu-user that runs programs with them.
 
 `python -m hosts.arm` prints the directory.  Its script `run` takes a program and its arguments.
 """

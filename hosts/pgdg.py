@@ -24,6 +24,7 @@ from flightmode.provision.packages.install_postgres_packages import ADDRESS, KEY
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, SUITE, made_once, sources_of
 from hosts.lab import Hosts
+from hosts.private_apt import apt_options, prepare_empty_system, write_sources
 
 MAJOR = 18
 VECTOR = {15: "0.5.1", MAJOR: "0.8.1"}
@@ -197,10 +198,7 @@ def unpacked_libraries(trees: Path, package: str, suite: str) -> Path:
     depends = subprocess.check_output(["dpkg-deb", "--field", next(apt.glob("*.deb")), "Depends"], text=True)
     names = [dependency.split()[0] for dependency in depends.split(",")]
     libraries = [name for name in names if name.startswith(("lib", "zlib"))]
-    (apt / "archives/partial").mkdir(parents=True, exist_ok=True)
-    (apt / "status").touch()
-    # With an empty status file, apt takes nothing for installed.
-    options = [*apt_options(apt), f"-oDir::State::status={apt}/status", "-oDir::Cache::archives=archives"]
+    options = prepare_empty_system(apt)
     run("apt-get", "-qy", *options, "install", "--download-only", "--no-install-recommends", *libraries)
     for library in apt.glob("archives/*.deb"):
         run("dpkg-deb", "-x", str(library), str(trees / "libraries"))
@@ -209,17 +207,10 @@ def unpacked_libraries(trees: Path, package: str, suite: str) -> Path:
 
 def _download(apt: Path, suite: str, packages: Sequence[str], to: Path) -> None:
     """Download packages of that Debian, with lists of their own in `apt`."""
-    (apt / "lists/partial").mkdir(parents=True)
+    write_sources(apt, sources_of(suite))
     to.mkdir(exist_ok=True)
-    lines = (f"deb {uri} {release} main\n" for uri, release in sources_of(suite))
-    (apt / "sources.list").write_text("".join(lines))
     for words in (["update", "--error-on=any"], ["download", *packages]):
         run("env", "-C", str(to), "apt-get", "-q", *apt_options(apt), *words)
-
-
-def apt_options(apt: Path) -> list[str]:
-    sources = [f"-oDir::Etc::SourceList={apt}/sources.list", "-oDir::Etc::SourceParts=-"]
-    return [*sources, f"-oDir::State::Lists={apt}/lists", f"-oDir::Cache={apt}"]
 
 
 def _copy(file: Path, to: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from chaos.programs import ROOT
 from hosts.commands import run
 from hosts.image import UNSTABLE, made_once, sources_of
-from hosts.pgdg import apt_options
+from hosts.private_apt import prepare_empty_system, write_sources
 
 _HOME: Final = ROOT / "postgresql-19"
 _PROGRAMS: Final = "usr/lib/postgresql/19/bin"
@@ -47,14 +47,8 @@ def _fit_headers(includes: Path) -> None:
 
 def _download(apt: Path) -> list[Path]:
     """Download the programs, the headers, and all libraries that the programs load."""
-    (apt / "lists/partial").mkdir(parents=True)
-    (apt / "archives/partial").mkdir(parents=True)
-    (apt / "status").touch()
-    lines = [f"deb {uri} {suite} main\n" for uri, _ in sources_of(UNSTABLE) for suite in (UNSTABLE, "experimental")]
-    (apt / "sources.list").write_text("".join(lines))
-    # With an empty status file, apt takes nothing for installed.
-    options = [*apt_options(apt), f"-oDir::State::status={apt}/status", "-oDir::Cache::archives=archives"]
-    apt_get = ("env", "-C", str(apt), "apt-get", "-qy", *options)
+    write_sources(apt, [(url, suite) for url, _ in sources_of(UNSTABLE) for suite in (UNSTABLE, "experimental")])
+    apt_get = ("env", "-C", str(apt), "apt-get", "-qy", *prepare_empty_system(apt))
     run(*apt_get, "update", "--error-on=any")
     run(*apt_get, "download", *_PACKAGES, *_HEADERS)
     packages = [next(apt.glob(f"{name}_*.deb")) for name in _PACKAGES]
@@ -70,15 +64,15 @@ def _read_field(package: Path, name: str) -> str:
 
 
 def _relocate(program: Path, loader: Path) -> None:
-    """Make a program use unstable's loader and libraries.  A script won't do, since the server's library needs a copy.
+    """Make a program use unstable's loader and libraries.  A wrapper won't do: `private_copy.py` copies the program.
 
-    Its version no longer names Debian, or Flightmode would ask this machine's apt for the headers.
+    It also removes "Debian" from the version string, or Flightmode would ask this machine's apt for the headers.
     """
     content = program.read_bytes()
     if not content.startswith(b"\x7fELF"):
         return
     program.write_bytes(content.replace(b" (Debian ", b" (unpack "))
-    # Unlike RUNPATH, RPATH also holds for the libraries of libraries.
+    # Unlike RUNPATH, RPATH also applies to indirect dependencies.
     run("patchelf", "--force-rpath", "--set-rpath", str(loader.parent), str(program))
     run("patchelf", "--set-interpreter", str(loader), str(program))
 

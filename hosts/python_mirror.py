@@ -1,4 +1,4 @@
-"""Offers Pythons to uv, as `app.python_mirror` names them, and to `provision`.  They are packed from conda-forge's.
+"""A mirror of Pythons for `app.python_mirror` and for `provision`.  The archives are packed from conda-forge's builds.
 
 uv's own list has the checksums of its own archives.  So this mirror brings a list too.
 """
@@ -11,18 +11,17 @@ import runpy
 import shutil
 import subprocess
 import tarfile
-import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Final
 
 from chaos.programs import bin_dir
 from flightmode.provision.release.interpreter import MIRROR
 from flightmode.provision.release.package_lock import PYTHON
+from hosts.file_server import serve_directory
 from hosts.image import CACHE, made_once
 
 MINORS: Final = ("3.12", "3.14")
@@ -33,34 +32,21 @@ _PREFIX: Final = "/install"
 """uv replaces this in an interpreter's build settings by the directory where it installs it."""
 
 
-class QuietHandler(SimpleHTTPRequestHandler):
-    def log_message(self, format: str, *args: Any) -> None: ...
-
-
 @contextmanager
 def serve_pythons(address: str = "127.0.0.1", minors: Sequence[str] = MINORS) -> Iterator[str]:
     """Listen on a free port of that address, and yield the value for `app.python_mirror`.
 
     Hosts of the lab reach `Hosts.entrance`.
     """
-    with (
-        TemporaryDirectory(prefix="fm-pythons-") as room,
-        ThreadingHTTPServer((address, 0), partial(QuietHandler, directory=room)) as server,
-    ):
-        url, downloads = f"http://{address}:{server.server_port}", {}
+    with TemporaryDirectory(prefix="fm-pythons-") as room, serve_directory(Path(room), address) as url:
+        downloads = {}
         for minor in minors:
             home = _pack_once(minor)
             Path(room, minor).symlink_to(home)
             entry = json.loads((home / "entry.json").read_text())
             downloads[minor] = entry | {"url": f"{url}/{minor}/{_ARCHIVE}"}
         Path(room, "pythons.json").write_text(json.dumps(downloads))
-        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
-        thread.start()
-        try:
-            yield f"{url}/pythons.json"
-        finally:
-            server.shutdown()
-            thread.join()
+        yield f"{url}/pythons.json"
 
 
 def mirror_variables() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Serves Rust as `FLIGHTMODE_RUST_MIRROR` names it.  The archives are packed from this machine's toolchain.
+"""Packs this machine's Rust into a mirror for `FLIGHTMODE_RUST_MIRROR`, which `serve_directory` can serve.
 
 Flightmode pins the hashes of the official archives.  So a mirror's directory has a file that replaces those pins.
 """
@@ -7,29 +7,12 @@ import hashlib
 import platform
 import subprocess
 import tarfile
-import threading
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from functools import partial
-from http.server import ThreadingHTTPServer
 from pathlib import Path
 
 from flightmode.provision.release.rust_toolchain import PINS, read_pins
 from hosts.image import CACHE, made_once
-from hosts.python_mirror import QuietHandler
-
-
-@contextmanager
-def serve_rust(mirror_dir: Path, address: str = "127.0.0.1") -> Iterator[str]:
-    """Listen on a free port of that address, and yield the URL.  Hosts of the lab reach `Hosts.entrance`."""
-    with ThreadingHTTPServer((address, 0), partial(QuietHandler, directory=mirror_dir)) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
-        try:
-            yield f"http://{address}:{server.server_port}"
-        finally:
-            server.shutdown()
-            thread.join()
 
 
 def pack_local_toolchain() -> Path:

@@ -1,4 +1,4 @@
-"""Unpacks the programs for wheels that conda-forge has only in older versions, from newer releases of Debian.
+"""Unpacks two tools for `./dev wheel` from newer releases of Debian, because conda-forge's are too old.
 
 `python -m hosts.wheel_tools` prints the directory.  It has the scripts `rustc`, which compiles for ARM, and
 `llvm-profdata`.  Each runs its program with the libraries of its own Debian.
@@ -10,10 +10,10 @@ from typing import Final
 
 from hosts.commands import run
 from hosts.image import CACHE, UNSTABLE, made_once, sources_of
-from hosts.pgdg import apt_options
+from hosts.private_apt import prepare_empty_system, write_sources
 
 _LLVM: Final = 23
-"""That of the Rust in Cargo.toml, by `rustc -vV`.  No other version reads its profiles."""
+"""The LLVM version of the Rust in Cargo.toml, as `rustc -vV` prints it.  No other version reads its profiles."""
 _HOME: Final = CACHE / f"wheel-tools-{_LLVM}"
 
 
@@ -29,13 +29,9 @@ def _unpack(draft: Path) -> None:
 def _unpack_packages(tree: Path, suites: Sequence[str], selection: Sequence[str]) -> None:
     """Unpack what `apt-get install` would install on an empty machine."""
     apt = tree / "apt"
-    for directory in ("lists/partial", "archives/partial"):
-        (apt / directory).mkdir(parents=True)
-    (apt / "status").touch()
     mirror, _ = sources_of(UNSTABLE)[0]
-    (apt / "sources.list").write_text("".join(f"deb {mirror} {suite} main\n" for suite in suites))
-    options = [*apt_options(apt), f"-oDir::State::status={apt}/status", "-oDir::Cache::archives=archives"]
-    options += ["-oAPT::Architectures=amd64,arm64"]
+    write_sources(apt, [(mirror, suite) for suite in suites])
+    options = [*prepare_empty_system(apt), "-oAPT::Architectures=amd64,arm64"]
     run("apt-get", "-q", *options, "update", "--error-on=any")
     run("apt-get", "-qy", *options, "install", "--download-only", "--no-install-recommends", *selection)
     for package in apt.glob("archives/*.deb"):

@@ -15,7 +15,8 @@ from flightmode.provision.release.compile_on_host import BUILDS, compile_on_host
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.ssh import SshHost
 from flightmode.remote.ssh_login import SshLogin
-from hosts.rust_mirror import pack_cargo_script, serve_rust
+from hosts.file_server import serve_directory
+from hosts.rust_mirror import pack_cargo_script
 from hosts.virtual_machine import USER
 from tests.hosts.kernel_checks import SLICE, SLOW_S, VM, ask, count_kills
 from tests.hosts.machines import Founder
@@ -49,7 +50,7 @@ def check_build_with_swap(me: Founder) -> None:
     pack_cargo_script(mirror_dir, _CARGO)
     before = ask(hosts, limits), count_kills(hosts)
     pins = mirror_dir / rust_toolchain.PINS.name
-    with serve_rust(mirror_dir, hosts.entrance) as mirror, patch.object(rust_toolchain, "PINS", pins):
+    with serve_directory(mirror_dir, hosts.entrance) as mirror, patch.object(rust_toolchain, "PINS", pins):
         asyncio.run(_build(me, mirror))
     hosts.until_true(VM, "! systemctl is-active flightmode-swap || ! sleep 5", within_s=SLOW_S)
     assert ask(hosts, f"find {BUILDS} -name toolchain") == ""

@@ -15,8 +15,9 @@ from flightmode.provision.release.cargo import PROFILE
 from flightmode.provision.release.compile_on_host import BUILDS
 from flightmode.provision.release.rust_toolchain import MIRROR, PINS, TOOLCHAIN
 from flightmode.version import NEXT
+from hosts.file_server import serve_directory
 from hosts.python_mirror import mirror_variables
-from hosts.rust_mirror import pack_local_toolchain, serve_rust
+from hosts.rust_mirror import pack_local_toolchain
 from tests.hosts.machines import MACHINES, NODES, Founder, bare_founder, missing
 from tests.operator_machine import ROOT, git, repository, without_cargo, without_linux
 
@@ -90,7 +91,7 @@ def test_one_host_compiles_once_for_an_operator_without_rust(tmp_path: Path) -> 
     environment = {PROFILE: "dev", **without_cargo(tmp_path), **mirror_variables()}
     version = install(tmp_path, environment)
     without_linux(tmp_path)
-    with bare_founder() as bare, serve_rust(mirror_dir, bare.hosts.entrance) as mirror:
+    with bare_founder() as bare, serve_directory(mirror_dir, bare.hosts.entrance) as mirror:
         environment |= {"PYTHONPATH": str(tmp_path), MIRROR: mirror}
         me = replace(bare, environment=environment, program=(f"{tmp_path}/bin/flightmode",))
         trust_this_machine_s_authorities(me)
@@ -116,7 +117,7 @@ def test_no_host_compiles_for_an_operator_with_rust(tmp_path: Path) -> None:
     repository(tmp_path / "git")
     environment = {PROFILE: "dev", **without_cargo(tmp_path), **mirror_variables()}
     version = install(tmp_path, environment | {"PATH": os.environ["PATH"]})
-    with bare_founder() as bare, serve_rust(tmp_path / "no-rust", bare.hosts.entrance) as mirror:
+    with bare_founder() as bare, serve_directory(tmp_path / "no-rust", bare.hosts.entrance) as mirror:
         me = replace(bare, environment=environment | {MIRROR: mirror}, program=(f"{tmp_path}/bin/flightmode",))
         me.begins()
         output = me.does("provision", within_s=2000).out

@@ -29,8 +29,8 @@ from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.package_lock import read_own_lock
 from hosts.commands import run
+from hosts.file_server import QuietHandler
 from hosts.image import CACHE, made_once
-from hosts.python_mirror import QuietHandler
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import GID, NOBODY, UID, Scratch
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY

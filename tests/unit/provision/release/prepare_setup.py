@@ -13,7 +13,8 @@ from flightmode.provision.release.compile_on_host import BUILDS, JOB_MB, LOOK
 from flightmode.provision.release.prepare import Say, prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.remote.port import RemoteCommandResult
-from hosts.rust_mirror import pack_cargo_script, serve_rust
+from hosts.file_server import serve_directory
+from hosts.rust_mirror import pack_cargo_script
 from tests.unit.provision.release.parts import binaries
 
 PROGRAMS = {
@@ -52,7 +53,7 @@ def rust_mirror(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.Mo
     mirror_dir = tmp_path_factory.mktemp("mirror")
     pack_cargo_script(mirror_dir, '#!/bin/sh\nexec cargo "$@"\n')
     monkeypatch.setattr(rust_toolchain, "PINS", mirror_dir / rust_toolchain.PINS.name)
-    with serve_rust(mirror_dir) as url:
+    with serve_directory(mirror_dir) as url:
         monkeypatch.setenv(rust_toolchain.MIRROR, url)
         yield mirror_dir
 
