@@ -6,12 +6,12 @@ from string.templatelib import Interpolation, Template
 
 
 def sh(template: Template) -> str:
-    """Return the command: `sh(t"rm -- {path}")`.  It serves both the commands that we run and those that we suggest.
+    """Return the command: `sh(t"rm -- {path}")`.  Use it for commands that we run, and for those that we suggest.
 
     A string, a path or a number becomes one word, and a list or a tuple one word for each item.  A nested template
     is spliced in.  `{code:raw}` inserts a string that is already shell code.  Anything else raises TypeError.
 
-    Quoting has no effect inside quotes, a comment or a here-document, so only `:raw` may stand there.
+    Quoting has no effect inside quotes, a comment or a here-document, so only `:raw` is allowed there.
     `tests/house/test_shell_templates.py` checks that.  A word that begins with `-` is still an option to its program.
     """
     if not isinstance(template, Template):
@@ -33,7 +33,7 @@ def _render_placeholder(placeholder: Interpolation[object]) -> str:
 
 
 def _quote_word(word: object, placeholder: Interpolation[object]) -> str:
-    """The error leaves out the value, which may be a secret."""
+    """Quote one word.  The TypeError leaves out the value, which may be a secret."""
     spec = placeholder.format_spec
     if isinstance(word, str | PurePath) and not spec:
         return shlex.quote(str(word))

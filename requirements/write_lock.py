@@ -3,7 +3,7 @@
 uv asks the package index for the wheels and their hashes.  The lock keeps only the wheels that a
 supported host can use, and no address.  The installers never share an environment with
 Flightmode, so constraints.txt does not hold for them: they get the newest versions that fit.
-The hosts' Python is the newest in the list of the locked uv.
+The hosts' Python is the newest 3.14 that the locked version of uv can download.
 """
 
 import json
@@ -50,7 +50,7 @@ _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 def list_requirements() -> list[str]:
     """Return what Flightmode needs on a host.  Its Python brings pip."""
     listed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    return [each for each in listed if not each.startswith("pip>") and "sys_platform == 'darwin'" not in each]
+    return [line for line in listed if not line.startswith("pip>") and "sys_platform == 'darwin'" not in line]
 
 
 @cache
@@ -71,18 +71,18 @@ def resolve_packages(requirements: Sequence[str], pythons: Sequence[str], *optio
     argv = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--system-certs"]
     argv += ["--universal", "--python-version", pythons[0], "--format", "pylock.toml", *options]
     targets = list(product(KINDS, pythons))
-    said = subprocess.check_output(argv, input="\n".join(requirements), text=True)
-    for each in tomllib.loads(said)["packages"]:
-        offered = {unquote(w["url"].rpartition("/")[2]): w["hashes"] for w in each["wheels"]}
+    pylock = subprocess.check_output(argv, input="\n".join(requirements), text=True)
+    for entry in tomllib.loads(pylock)["packages"]:
+        offered = {unquote(wheel["url"].rpartition("/")[2]): wheel["hashes"] for wheel in entry["wheels"]}
         usable = (name for name in sorted(offered) if any(can_use(*target, name) for target in targets))
         wheels = {name: offered[name]["sha256"] for name in usable}
-        package = LockedPackage(each["name"], each["version"], wheels, each.get("marker", ""))
+        package = LockedPackage(entry["name"], entry["version"], wheels, entry.get("marker", ""))
         if any(package.is_needed_on(*target) for target in targets):
             yield package
 
 
 def read_uv_downloads() -> Any:
-    """Return uv's list of Pythons.  No command of uv prints its checksums, so this finds it in the program."""
+    """Return uv's list of Pythons.  No command of uv prints its checksums, so this extracts it from uv's binary."""
     program = Path(find_uv_bin()).read_bytes()
     for frame in re.finditer(re.escape(_ZSTD_MAGIC), program):
         # Those four bytes occur in code too.

@@ -50,7 +50,7 @@ async def take_sample(cluster: DemoCluster, pids: Mapping[str, int], minutes: fl
     for _ in range(_LOOKS):
         looks.append(await asyncio.to_thread(lambda: {name: _measure_family(name, pid) for name, pid in pids.items()}))
         await asyncio.sleep(1)
-    least = {name: ProcessUse(*map(min, *(each[name] for each in looks), strict=True)) for name in pids}
+    least = {name: ProcessUse(*map(min, *(look[name] for look in looks), strict=True)) for name in pids}
     disk_mb = await asyncio.to_thread(_measure_files, cluster.lab.scratch_dir)
     for name, health in zip(NODES, (await cluster.etcd_members.health()).values(), strict=True):
         if not isinstance(health, EtcdHealth):

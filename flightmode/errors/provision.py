@@ -63,7 +63,7 @@ class StepFailed(ProvisionError):
 
 
 class WheelRefused(ProvisionError):
-    """A download for the hosts lacks the hash in Flightmode's lock, or is of another Flightmode. No host got it."""
+    """A download for the hosts has the wrong hash, or belongs to another build of Flightmode. No host got it."""
 
     code = "FM862"
     exit_status = 65

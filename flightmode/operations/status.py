@@ -120,8 +120,8 @@ def _dump_concerns(found: Sequence[Finding]) -> list[dict[str, Any]]:
 async def _fetch_readings(cluster: ClusterClient, status: Status) -> tuple[ReportedReadings | None, list[Finding]]:
     """Return the answer, or else the finding of a failed look.  A silent etcd has its own."""
     try:
-        told = await fetch_from_node(cluster, status.node, "/readings") if status.store_reachable else None
-        return None if told is None else codec.from_data(ReportedReadings, told), []
+        answer = await fetch_from_node(cluster, status.node, "/readings") if status.store_reachable else None
+        return None if answer is None else codec.from_data(ReportedReadings, answer), []
     except FlightmodeError as failure:
         text = f"the disks' trends and the expiry dates are unknown: {failure.message}"
         return None, [Unseen.build_finding(text, status.node)]

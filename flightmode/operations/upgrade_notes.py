@@ -69,5 +69,5 @@ def load_notes() -> list[UpgradeNote]:
 
 def select_notes(config: Config, releases: Collection[str]) -> list[UpgradeNote]:
     """Return the notes that may apply when a cluster leaves these releases."""
-    due = (note for note in load_notes() if any(is_older(each, note.version) for each in releases))
+    due = (note for note in load_notes() if any(is_older(release, note.version) for release in releases))
     return [note for note in due if CONDITIONS[note.only_with](config)]

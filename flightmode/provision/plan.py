@@ -144,7 +144,7 @@ def _list_obstacles(
 ) -> tuple[str, ...]:
     unfit = list_host_problems(config, wanted, facts, now_s)
     unfit += list_unknown_settings(config, release)
-    unfit += tuple(each for part in load_host_hooks() for each in part.list_obstacles(config, wanted, facts))
+    unfit += tuple(why for part in load_host_hooks() for why in part.list_obstacles(config, wanted, facts))
     unfit += (*list_missing_files(wanted, present), *wanted.conflicts)
     unfit += nat.list_nat_port_conflicts(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.

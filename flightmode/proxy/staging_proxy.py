@@ -16,6 +16,6 @@ def start_staging_proxy(settings: str) -> _native.Proxy:
 
 def log_refused_logins(proxy: _native.Proxy, within_s: float) -> None:
     """Wait for the proxy's next events, and log the logins that the copy has refused."""
-    for each in json.loads(proxy.events(within_s)):
-        if each["event"] == "server_refused":
-            print(json.dumps(each), file=sys.stderr, flush=True)
+    for event in json.loads(proxy.events(within_s)):
+        if event["event"] == "server_refused":
+            print(json.dumps(event), file=sys.stderr, flush=True)

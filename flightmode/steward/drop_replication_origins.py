@@ -17,18 +17,18 @@ EVERY_S: Final = 60.0
 
 
 class OriginsRemoval:
-    """Drops the origins, and then the functions in each database.  What can't go yet is left for the next call."""
+    """Drops the origins, and then the functions in each database.  What is blocked is left for the next call."""
 
     def __init__(self, server: ReplicationOrigins) -> None:
         self._server = server
         self._clean: set[int] = set()
         """The OIDs of the databases that have no functions."""
         self._started = ""
-        """A server that has restarted may have been rewound or restored, and may have them again."""
+        """When the server started.  After a restart it may have been rewound or restored, and have them again."""
         self._refusals: dict[str, str] = {}
 
     async def remove(self) -> None:
-        """Raises PostgresError.  While a session holds an origin, nothing is removed: it calls the functions."""
+        """Raises PostgresError.  Nothing is removed while a session holds an origin, since it calls the functions."""
         inventory = await self._server.read_inventory()
         if inventory is None:
             return

@@ -22,7 +22,7 @@ class ClientsOfProxy(ApiAnswer):
     """One proxy's latest report of waiting or refused clients."""
 
     proxy: str = Field(description="The name on the certificate of the proxy's machine.")
-    ago_s: float
+    ago_s: float = Field(description="The age of the report.")
     turned_away: int = Field(description="How many clients were refused in the last minute.")
     waits_s: float = Field(description="How long the first client in the queue has been waiting.")
     served: bool = Field(description="Whether the proxy served other clients in the last minute.")
@@ -55,9 +55,9 @@ class WaitingClientsRoutes:
         return [(_LIST_REPORTS, self.list_reports)]
 
     async def list_reports(self, _: Request) -> Response:
-        fresh = (each for each in self.inbox.current_evidence().proxies if each.ago_s <= _FRESH_S)
-        found = {each.proxy: each for each in map(_summarize_report, fresh) if each is not None}
-        return JSONResponse(ClientsAnswer(proxies=tuple(found.values())).model_dump())
+        fresh = (report for report in self.inbox.current_evidence().proxies if report.ago_s <= _FRESH_S)
+        by_proxy = {summary.proxy: summary for summary in map(_summarize_report, fresh) if summary is not None}
+        return JSONResponse(ClientsAnswer(proxies=tuple(by_proxy.values())).model_dump())
 
 
 def _summarize_report(heard: Heard) -> ClientsOfProxy | None:
@@ -65,15 +65,15 @@ def _summarize_report(heard: Heard) -> ClientsOfProxy | None:
     if heard.traffic is None:
         return None
     pools = heard.traffic.pools
-    errors = (*heard.traffic.refused, *(one for pool in pools for one in pool.failures))
-    away = sum(each.count for each in errors if each.sqlstate == NO_ROOM)
+    errors = (*heard.traffic.refused, *(failure for pool in pools for failure in pool.failures))
+    turned_away = sum(error.count for error in errors if error.sqlstate == NO_ROOM)
     waits_s = max((pool.queue.oldest_wait_s for pool in pools), default=0.0)
-    if not away and waits_s < 1:
+    if not turned_away and waits_s < 1:
         return None
     return ClientsOfProxy(
         proxy=heard.proxy,
         ago_s=heard.ago_s,
-        turned_away=away,
+        turned_away=turned_away,
         waits_s=waits_s,
         served=any(pool.succeeded for pool in pools),
         why=escape_unprintable(next((pool.queue.why for pool in pools if pool.queue.why), "")),

@@ -62,7 +62,6 @@ class LocalWorkers:
     async def inspect_app_at_start(self, within_s: float = _FIRST_LOOK_S) -> None:
         """Look once, with a deadline, because the proxy's first report waits for it."""
         try:
-            # Python 3.11's `wait_for` would swallow a stop that comes just as the look ends.
             async with asyncio.timeout(within_s):
                 await self.inspect_app()
         except TimeoutError:

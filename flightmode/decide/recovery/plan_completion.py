@@ -95,14 +95,14 @@ def _name_silent_copy(name: str) -> str:
 
 def describe_unknown(copies: Iterable[SilentCopy]) -> tuple[str, ...]:
     """Name each copy that did not answer."""
-    return tuple(f"{_name_silent_copy(each.name)}: {' '.join(each.why.split()).rstrip('.')}" for each in copies)
+    return tuple(f"{_name_silent_copy(copy.name)}: {' '.join(copy.why.split()).rstrip('.')}" for copy in copies)
 
 
 def is_silence_new(copies: Iterable[SilentCopy], order: CompleteStandby) -> bool:
     """Whether a person has accepted a loss that does not name one of these copies."""
     if order.preview is not None:
         return not order.preview.covers_silence({each.name for each in copies})
-    return order.named_loss is not None and any(_name_silent_copy(each.name) not in order.named_loss for each in copies)
+    return order.named_loss is not None and any(_name_silent_copy(copy.name) not in order.named_loss for copy in copies)
 
 
 def is_end_new(end: Lsn, order: CompleteStandby) -> bool:

@@ -26,10 +26,10 @@ _PROBE_WITHIN_S: Final = 60.0
 
 
 async def require_supported_release(cluster_dir: ClusterDir, *, needed: Collection[str] = ()) -> None:
-    """Raise ClusterTooOld.  It asks all machines, also those that the command leaves alone.
+    """Check all machines, including those that the command won't change.  Raises ClusterTooOld, HostUnreachable.
 
-    A machine that doesn't answer is left out, because the command may be its repair.  But for one of `needed`, which
-    are to get this release, it raises HostUnreachable: that machine could be too old, and answer a moment later.
+    An unreachable machine is skipped, because the command may be meant to repair it.  But the machines in `needed`
+    are about to get this release, so they must answer: one could be too old, and come back a moment later.
     """
     names = cluster_dir.machines
     answers = await asyncio.gather(*(_read_upgrade_state(cluster_dir, name) for name in names), return_exceptions=True)
@@ -49,7 +49,7 @@ async def require_supported_release(cluster_dir: ClusterDir, *, needed: Collecti
 
 
 async def _read_upgrade_state(cluster_dir: ClusterDir, name: str) -> UpgradeState | None:
-    """Raises HostUnreachable.  None: the login is refused, which lasts, and which the command explains better."""
+    """Returns None if the login is refused, which the command itself reports better.  Raises HostUnreachable."""
     try:
         host = await SshHost.connect(name, cluster_dir.host_of(name), ssh_login_of(cluster_dir, name))
         try:
@@ -67,7 +67,7 @@ async def _read_upgrade_state(cluster_dir: ClusterDir, name: str) -> UpgradeStat
 def find_repository(direct_url: str | None) -> str | None:
     """Return the URL of the git repository that Flightmode was installed from, or None, as for a wheel.
 
-    `direct_url`: the installer's record (PyPA, "Direct URL Data Structure").
+    `direct_url` is the content of the installer's direct_url.json (PyPA, "Direct URL Data Structure").
     """
     origin = json.loads(direct_url or "{}")
     url: str = origin.get("url", "")

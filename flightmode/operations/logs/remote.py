@@ -198,7 +198,7 @@ async def _follow_all(logs: Sequence[MachineLog], since_s: float, show: Show) ->
             for task in ended:
                 task.result()
     finally:
-        # Python 3.11's `wait_for` swallows a cancellation that comes together with its result.
+        # Repeat the cancellation until every task has ended.
         while running:
             for task in running:
                 task.cancel()

@@ -1,8 +1,8 @@
-"""The builder's error.  The distribution's Python runs the builder, so it can't import `flightmode.errors`."""
+"""The error of the library's builder, which runs on the system's Python and can't import `flightmode.errors`."""
 
 
 class LibraryBuildFailed(Exception):
-    """The library could not be built, tried or installed."""
+    """The library could not be built, tested or installed."""
 
     def __init__(self, message: str, *, hint: str | None = None) -> None:
         super().__init__(message)

@@ -92,7 +92,7 @@ WHERE oid = {RESOLVED.format("wanted"):raw}
 
 
 def _build_own_path_query(role: str) -> Template:
-    """The database's owner can't choose which functions the sessions of such a role call."""
+    """Finds whether the role has a `search_path` of its own, which the database's owner can't change."""
     return t"""
 SELECT true FROM pg_db_role_setting, unnest(setconfig) AS one, pg_database AS d
 WHERE datname = current_database() AND setdatabase IN (0, d.oid) AND setrole = {role}::regrole
@@ -125,8 +125,8 @@ class Restorer:
     async def find_role(self, name: str) -> OwnerRole | None:
         """Look up a role by its quoted name.  None if it was dropped."""
         if name not in self._owners:
-            found = await self._superuser.query(_build_role_query(name))
-            self._owners[name] = OwnerRole(*found[0]) if found else None
+            rows = await self._superuser.query(_build_role_query(name))
+            self._owners[name] = OwnerRole(*rows[0]) if rows else None
         return self._owners[name]
 
     async def run_privileged(self, *statements: Statement, role: str | None = None) -> None:

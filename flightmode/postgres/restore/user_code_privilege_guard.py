@@ -137,7 +137,7 @@ async def check_exposure(session: DataSession, exposure: CodeExposure) -> None:
 
 
 def _build_behind_schema_query(owners: list[str], schemas: list[str]) -> Template:
-    """Finds a schema that is all that keeps a role from other roles' objects."""
+    """Finds a schema whose privileges alone keep a role from other roles' objects."""
     return t"""
 SELECT format('a check, a type or another object can call code of the role %1$s, which would get '
   'to use the schema %2$s. To allow it: GRANT USAGE ON SCHEMA %2$s TO %1$s', who, place)
@@ -167,7 +167,7 @@ async def check_schema_privileges(session: DataSession, owners: Collection[str],
 
 
 def _build_side_effects_query(owners: list[str], schema: str | None) -> Template:
-    """Lists what the session can do, and these roles can't.  A write leaves its lock until the end."""
+    """Lists what the session can do but these roles can't.  A write is detected by the lock that it holds."""
     return t"""
 WITH owner (who) AS (SELECT unnest(ARRAY[{owners}]::regrole[])::oid)
 SELECT 'written to ' || c.oid::regclass || ', whose triggers and rules are off in a restore'

@@ -1,7 +1,7 @@
 """Renders a template string as SQL text, in which each value is quoted unless the template says `:raw`.
 
-This is for a `DataSession` and for dumps.  Both set `standard_conforming_strings`, and keep names that are not valid
-in their encoding.  Elsewhere, give the template to psycopg, whose own quoting takes neither for granted.
+Use it only for a `DataSession` and for dumps.  Both turn on `standard_conforming_strings`, which this quoting needs,
+and both must preserve names that are invalid in their encoding.  Elsewhere, pass the template to psycopg.
 """
 
 from pathlib import PurePath
@@ -15,8 +15,8 @@ def render_sql(statement: Statement) -> str:
     """Return the text: `render_sql(t"COMMENT ON SCHEMA {schema:i} IS {remark}")`.
 
     A string or a path becomes a literal, a number or a boolean stays as it is, None is NULL, and a list or a tuple
-    becomes its items with commas.  `{name:i}` is an identifier, as in psycopg.  A nested template is spliced in, and
-    `{code:raw}` inserts what is already SQL, such as a name that the server has quoted.  Raises TypeError for the rest.
+    becomes a comma-separated list.  `{name:i}` is an identifier, as in psycopg.  A nested template is spliced in, and
+    `{code:raw}` inserts finished SQL, such as a name that the server has quoted.  Anything else raises TypeError.
     """
     if isinstance(statement, str):
         return statement
@@ -46,7 +46,7 @@ def _render_value(value: object, placeholder: Interpolation[object]) -> str:
         case Template() as nested, "", None:
             return render_sql(nested)
         case int(number), "", None:
-            # The space keeps a minus before the placeholder from beginning a comment.
+            # Without the space, `1-{number}` would give `1--2`, which begins a comment.
             return f" {number}" if number < 0 else str(number)
         case None, "", None:
             return "NULL"

@@ -6,9 +6,9 @@ from flightmode.provision.checks.oldest_supported_release import OLDEST_VERSION
 
 
 def list_unknown_settings(config: Config, release: str) -> tuple[str, ...]:
-    """Say which settings this release refuses.  Each sentence continues after a host's name.
+    """Return a message for each setting that this release refuses.  The caller puts the host's name before it.
 
-    A plan that installs a release writes flightmode.toml after it, so only a release that stays matters.
+    A plan that installs a release writes flightmode.toml after it, so this matters only where a host keeps its release.
     """
     if is_older(release, OLDEST_VERSION) or is_after_ce759504(release):
         return ()

@@ -21,7 +21,7 @@ OLDEST_VERSION: Final = "0.3.0"
 _OLDEST_COMMIT: Final = "efdf1e11"
 _SECRETS: Final = f"{ETC}/secrets"
 _UNITS: Final = tuple(f"flightmode-{name}.service" for name in ("agent", "steward", "proxy", "entry"))
-"""Without the fence: its protocol has not changed, and only a restart of PostgreSQL replaces it."""
+"""The fence is not checked: its protocol has not changed, and only a restart of PostgreSQL replaces it."""
 
 UPGRADE_STATE_PROBE: Final = f"""{render_units_probe(_UNITS)}
 ! grep -qsx accept-unsigned {_SECRETS}/{ORDER_KEY} || echo unsigned
@@ -43,13 +43,13 @@ class UpgradeState:
 
 @dataclass(frozen=True, slots=True)
 class RequiredUpgrade:
-    """Why a cluster is too old, and what ends that."""
+    """Why a cluster is too old, and how to upgrade it."""
 
     reasons: tuple[str, ...]
     commit: str
     """The release whose `upgrade` must run first."""
     old_proxies: tuple[str, ...]
-    """The machines with an old proxy.  It outlasts an upgrade while it has clients that can't move."""
+    """The machines with an old proxy.  It keeps running after an upgrade while it has clients that can't move."""
 
 
 def parse_upgrade_state(answer: str, *, is_database_node: bool) -> UpgradeState:
@@ -69,15 +69,15 @@ def find_required_upgrade(states: Mapping[str, UpgradeState]) -> RequiredUpgrade
     installed = {name: state for name, state in states.items() if state.running.installed}
     node_releases = [state.running.installed for state in installed.values() if state.is_database_node]
     if node_releases and all(map(is_after_ce759504, node_releases)):
-        # An old machine beside such nodes has missed their upgrade or outlived a restore.  It can only catch up.
+        # Any old machine has missed the nodes' upgrade, or dates from before a restore.  Let it catch up.
         return None
     reasons = tuple(f"{name} {reason}" for name, state in installed.items() for reason in _list_reasons(state))
     if not reasons:
         return None
-    # 0.3.0 would downgrade a machine that has got further.
-    is_further = any(not is_older(state.running.installed, "0.4.0.dev0") for state in installed.values())
+    # 0.3.0 would downgrade a machine that already has a newer release.
+    has_newer_release = any(not is_older(state.running.installed, "0.4.0.dev0") for state in installed.values())
     old_proxies = tuple(name for name, state in installed.items() if _has_old_proxy(state.running))
-    return RequiredUpgrade(reasons, "ce759504" if is_further else _OLDEST_COMMIT, old_proxies)
+    return RequiredUpgrade(reasons, "ce759504" if has_newer_release else _OLDEST_COMMIT, old_proxies)
 
 
 def _has_old_proxy(running: HostProcesses) -> bool:
@@ -96,11 +96,11 @@ def _list_reasons(state: UpgradeState) -> Iterator[str]:
     if state.is_database_node and state.accepts_unsigned_orders:
         yield "still obeys unsigned orders"
     if state.is_database_node and state.has_open_secrets:
-        yield "has not closed its secrets to PostgreSQL"
+        yield "still lets PostgreSQL read its secrets"
 
 
 def describe_required_upgrade(required: RequiredUpgrade, repository: str | None, toml: str, *, has_new_ca: bool) -> str:
-    """Return the refusal with its commands.  They leave the installed `flightmode` as it is.
+    """Return the error message, with upgrade commands that leave the installed `flightmode` unchanged.
 
     `repository` is the URL of Flightmode's git repository, if it is known.  With `has_new_ca`, `regain` has made the
     cluster's directory, and the machines don't trust it yet.

@@ -40,7 +40,7 @@ class HostPlatform:
 
 
 KINDS = tuple(HostPlatform(version, machine) for version in SYSTEMS for machine in _PROCESSORS)
-"""All that are supported."""
+"""The supported platforms."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)

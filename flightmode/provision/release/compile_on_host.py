@@ -63,7 +63,7 @@ _INSIDE = "/tmp/build"
 _AT_BOOT = "/etc/tmpfiles.d/flightmode-build.conf"
 _ENDED = "the build's status: "
 _SAVE_MEMORY = "export MALLOC_CONF=narenas:1,dirty_decay_ms:0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16"
-"""rustc's jemalloc then reuses or returns what is freed, and the optimizer holds only a part of a crate at a time."""
+"""Makes rustc's allocator return freed memory at once, and the optimizer hold only a part of a crate at a time."""
 
 LOOK = render_program(__file__, "build_host_facts.sh", swap_name=PurePosixPath(SWAP_FILE).name)
 """A shell script that prints what `BuildHost` holds, and changes nothing."""
@@ -110,22 +110,23 @@ class BuildHost:
 async def inspect_build_host(name: str, remote: RemoteHost) -> BuildHost:
     """Ask a host for its kind and its free resources.  Raises HostUnfit."""
     answer = await remote.run(LOOK)
-    said = {key: value for key, _, value in (x.partition(" ") for x in answer.out.splitlines())}
+    facts = {key: value for key, _, value in (line.partition(" ") for line in answer.out.splitlines())}
     try:
-        kind = HostPlatform(said["version"], said["machine"])
-        amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
+        kind = HostPlatform(facts["version"], facts["machine"])
+        amounts = [int(facts[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
     except KeyError, ValueError:
         kind = None
     if kind is None or not kind.is_supported:
         text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64)"
         raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
     cores, memory_mb, swap_mb, disk_mb = amounts
-    is_primary, compiles = "primary" in said, "compiles" in said
+    is_primary = "primary" in facts
+    compiles = "compiles" in facts
     return BuildHost(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
 
 
 async def install_build_packages(builder: BuildHost, remote: RemoteHost) -> None:
-    """Install what a build needs beside Rust.  It never removes a package for that.  Raises StepFailed."""
+    """Install what a build needs besides Rust.  It never removes a package for that.  Raises StepFailed."""
     install = "install -q -y --no-install-recommends --no-remove gcc libc6-dev curl ca-certificates"
     await _run_or_fail(builder, remote, locked_apt_command(UPDATE, install), within_s=_APT_WITHIN_S)
 
@@ -135,7 +136,7 @@ async def compile_on_host(
 ) -> Binaries:
     """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
 
-    After a failure the output stays, so that the next run continues where cargo stopped, until a boot.
+    After a failure the output stays until the next boot, so that another run continues where cargo stopped.
     """
     home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
     script = {"build.sh": _render_build_script(builder, release.profile, rust_server).encode()}
@@ -159,8 +160,8 @@ async def remove_build_dirs(builder: BuildHost, remote: RemoteHost, release: Fli
     """Remove this build's directory, and those of builds that failed days ago."""
     old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
     last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
-    rule = f"if [ ! -e {BUILDS} ]; then rm -f {_AT_BOOT}; fi"
-    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id}* && {old} && {last} && {rule}")
+    remove_boot_rule = f"if [ ! -e {BUILDS} ]; then rm -f {_AT_BOOT}; fi"
+    await _run_or_fail(builder, remote, f"rm -rf {BUILDS}/{release.build_id}* && {old} && {last} && {remove_boot_rule}")
 
 
 def _render_build_script(builder: BuildHost, profile: str, rust_server: str) -> str:
@@ -247,10 +248,10 @@ def _describe_build_failure(builder: BuildHost, status: str, log: str, home: str
     else:
         why = f"the build ended with status {status}"
     lines = (line.rstrip() for line in log.splitlines())
-    said = "\n".join(line for line in lines if line and not re.match(r"\s*\w+ \[[=> ]*\]", line))
+    output = "\n".join(line for line in lines if line and not re.match(r"\s*\w+ \[[=> ]*\]", line))
     return (
         f"{builder.name} could not compile Flightmode: {why}. The cluster was not changed. "
-        f"The end of {home}/log there:\n{said[-_TAIL:]}"
+        f"The end of {home}/log there:\n{output[-_TAIL:]}"
     )
 
 
@@ -259,7 +260,7 @@ async def _run_or_fail(
 ) -> str:
     done = await remote.run(command, stdin=stdin, within_s=within_s)
     if done.status != 0:
-        said = (done.err.strip() or done.out.strip())[-_TAIL:]
-        text = f"{builder.name} could not compile Flightmode: status {done.status}: {said}"
+        output = (done.err.strip() or done.out.strip())[-_TAIL:]
+        text = f"{builder.name} could not compile Flightmode: status {done.status}: {output}"
         raise StepFailed(text)
     return done.out

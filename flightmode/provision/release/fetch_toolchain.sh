@@ -7,7 +7,7 @@
         curl --fail --silent --show-error --location --globoff --retry 3 --connect-timeout 30 \
             --speed-limit 1000 --speed-time 60 --max-filesize 500M --output archive "$1" || exit @download_failed@
         echo "$2  archive" | sha256sum --check --status || exit @hash_differs@
-        ## An archive has its files in PACKAGE/COMPONENT/, and above them only an installer that would copy them.
+        ## The files are in PACKAGE/COMPONENT/.  The rest of an archive is an installer, which would only copy them.
         tar -xzf archive --strip-components=2 --no-same-owner && rm archive || exit
         shift 2
     done

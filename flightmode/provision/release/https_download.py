@@ -1,4 +1,4 @@
-"""Downloads a file to the operator's machine, with the proxy and the authorities that pip would use."""
+"""Downloads a file to the operator's machine, with the proxy and the CA certificates that pip would use."""
 
 import asyncio
 import os
@@ -16,19 +16,20 @@ _MAX_REDIRECTS = 10
 
 
 async def download_file(url: str) -> bytes:
-    """Follows redirects, as forges need, but only to HTTPS.  Raises OSError."""
+    """Return the file's content.  It follows redirects, but only to HTTPS.  Raises OSError."""
     # Imported here: they are slow to import, and few runs download.
     import aiohttp
     from yarl import URL
 
-    tls, silence = _load_authorities(), aiohttp.ClientTimeout(sock_connect=_SILENT_S, sock_read=_SILENT_S)
-    session = aiohttp.ClientSession(timeout=silence, trust_env=True, max_field_size=1 << 16)
+    tls = _load_authorities()
+    idle_timeout = aiohttp.ClientTimeout(sock_connect=_SILENT_S, sock_read=_SILENT_S)
+    session = aiohttp.ClientSession(timeout=idle_timeout, trust_env=True, max_field_size=1 << 16)
     try:
         async with session, asyncio.timeout(_DOWNLOAD_WITHIN_S):
             for _ in range(_MAX_REDIRECTS):
                 if urlsplit(url).scheme != "https":
-                    raise OSError("binaries are downloaded only over HTTPS")
-                # A signed address must keep its escapes.
+                    raise OSError("files are downloaded only over HTTPS")
+                # A signed URL must keep its percent-encoding.
                 address = URL(quote(url, safe=string.punctuation), encoded=True)
                 async with session.get(address, ssl=tls, proxy=_find_proxy(url), allow_redirects=False) as answer:
                     if 300 < answer.status < 400 and "location" in answer.headers:
@@ -42,13 +43,13 @@ async def download_file(url: str) -> bytes:
                     async for part in answer.content.iter_any():
                         content += part
                         if len(content) > MAX_BYTES:
-                            raise OSError("the download does not end")
+                            raise OSError("the file is too large")
                     return bytes(content)
     except aiohttp.ClientResponseError as failure:
-        # Its whole text may have the password of a proxy.
+        # The exception's full text may contain a proxy's password.
         raise OSError(f"HTTP {failure.status}: {failure.message}") from None
     except (aiohttp.ClientError, TimeoutError, ValueError) as failure:
-        raise OSError(str(failure) or "the download does not end") from None
+        raise OSError(str(failure) or "the download timed out") from None
     raise OSError("too many redirects")
 
 
@@ -67,6 +68,6 @@ def _find_proxy(url: str) -> str | None:
 
 
 def _load_authorities() -> ssl.SSLContext:
-    """Obey the same variables as pip.  A Python on macOS may have no authorities of its own."""
+    """Obey the same variables as pip.  A Python on macOS may have no CA certificates of its own."""
     path = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE") or certifi.where()
     return ssl.create_default_context(capath=path) if os.path.isdir(path) else ssl.create_default_context(cafile=path)

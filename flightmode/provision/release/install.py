@@ -28,7 +28,7 @@ lost connection could go unnoticed for hours."""
 def unpack_command(release: str) -> str:
     """Return a shell command that installs a tar of a Python and wheels, and makes the release the current one.
 
-    The Python lies in the release's directory, so it is complete, kept and removed with the release.
+    The Python is inside the release's directory, so it is installed, kept and removed with the release.
     The command needs no package index, and ignores the host's pip settings, which could offer other wheels.
     A release whose compiled parts do not all run never becomes current.
     The previous release stays.  Older ones are removed, unless something still runs from them, as a
@@ -36,17 +36,17 @@ def unpack_command(release: str) -> str:
     installed beside itself, because it may be in use.  The command takes the lock only after the
     wheels have arrived, so that nobody waits for a slow line.
     """
-    told = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
-    taken = sh(t"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {_render_unpack_script(release)}")
+    held_message = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
+    install_under_lock = sh(t"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {_render_unpack_script(release)}")
     return render_program(
         __file__,
         "receive_wheels.sh",
         releases=RELEASES,
         stale_minutes=2 * COMES_WITHIN_S // 60,
         comes_within_s=COMES_WITHIN_S,
-        install_under_lock=taken,
+        install_under_lock=install_under_lock,
         held=_HELD,
-        held_message=told,
+        held_message=held_message,
     )
 
 

@@ -19,7 +19,7 @@ if ! whole "$home"; then
     mkdir "$home"
     tar -xzf "$0/@interpreter:raw@" -C "$home" --no-same-owner --no-same-permissions \
         --exclude=python/include --exclude=python/share
-    ## The services can't write bytecode here, and a process that compiles its imports keeps that memory.
+    ## Compile now: the services can't write bytecode here, and compiling at each start would cost them memory.
     "$home/python/bin/python3" -I -m compileall -q -x '/(site-packages|test|idlelib|tkinter|turtledemo)/' \
         "$home/python/lib/python@python:raw@" >&2
     "$home/python/bin/python3" -I -m venv "$home"

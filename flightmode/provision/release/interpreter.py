@@ -1,7 +1,7 @@
 """Chooses and downloads the Python that runs Flightmode on hosts.
 
-It is one of the builds that uv installs for applications, and the lock has its checksum from the locked uv's list.
-This machine downloads it and sends it with the wheels, so a host needs no access to where it comes from.
+It is one of the builds that uv installs for applications, and lock.toml pins its checksum.
+This machine downloads it and sends it with the wheels, so a host needs no access to the download server.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ MIRROR: Final = "FLIGHTMODE_PYTHON_MIRROR"
 """The variable with the address of a mirror, or with the path of a list of other builds."""
 ORIGIN: Final = "https://github.com/astral-sh/python-build-standalone/releases/download"
 ARCHIVE: Final = "python.tar.gz"
-"""Its name among the wheels.  It holds one directory, `python`."""
+"""The archive's name in the upload to a host.  It holds one directory, `python`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Interpreter:
 
 
 def choose_interpreters(locked: Sequence[LockedPython]) -> dict[str, Interpreter]:
-    """Return the Python for each processor, by what `uname -m` prints.  Raises RequestWrong."""
+    """Return the Python for each processor, keyed by the output of `uname -m`.  Raises RequestWrong."""
     mirror = os.environ.get(MIRROR) or ORIGIN
     if mirror.endswith(".json"):
         return _read_list(Path(mirror))
@@ -52,8 +52,8 @@ def choose_interpreters(locked: Sequence[LockedPython]) -> dict[str, Interpreter
 
 
 def select_newest(downloads: Mapping[str, Mapping[str, Any]]) -> dict[str, Interpreter]:
-    """Return the newest plain build of `PYTHON` for each processor, from a list in uv's format."""
-    plain = [
+    """Return the newest stable, standard build of `PYTHON` for each processor, from a list in uv's format."""
+    candidates = [
         build
         for build in downloads.values()
         if (build["name"], build["os"], build["libc"]) == ("cpython", "linux", "gnu")
@@ -62,7 +62,7 @@ def select_newest(downloads: Mapping[str, Mapping[str, Any]]) -> dict[str, Inter
     ]
     return {
         build["arch"]["family"]: Interpreter(f"{PYTHON}.{build['patch']}", build["url"], build["sha256"].lower())
-        for build in sorted(plain, key=lambda build: build["patch"])
+        for build in sorted(candidates, key=lambda build: build["patch"])
     }
 
 

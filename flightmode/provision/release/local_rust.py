@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 def has_current_rust(workspace: Path) -> bool:
-    """Whether cargo starts, and is at least of the `rust-version` in that workspace's Cargo.toml."""
+    """Whether cargo runs, and is no older than the `rust-version` in that workspace's Cargo.toml."""
     if shutil.which("cargo") is None:
         return False
     # rustup chooses a toolchain by the directory.  Without any toolchain, its `cargo` prints only an error.

@@ -1,4 +1,4 @@
-"""Reads lock.toml: the version and the hashes of the Python and of each Python package that hosts get."""
+"""Reads lock.toml: the versions and hashes of the interpreter and of each Python package that hosts get."""
 
 import tomllib
 from collections.abc import Mapping
@@ -47,7 +47,7 @@ class LockedPython:
     """As `uname -m` prints it."""
     version: str
     path: str
-    """What follows a mirror's address in its URL."""
+    """The archive's URL, relative to a mirror."""
     sha256: str
 
 

@@ -10,10 +10,10 @@ from flightmode.errors import RequestWrong
 from flightmode.program_files import render_program
 
 MIRROR: Final = "FLIGHTMODE_RUST_MIRROR"
-"""The variable that names a copy of Rust's download server.  The pinned hashes hold for it too."""
+"""The variable that names a mirror of Rust's download server.  The pinned hashes apply to it too."""
 PINS: Final = Path(__file__).with_suffix(".toml")
 TOOLCHAIN: Final = "cargo/toolchain"
-"""Its place in a build's directory."""
+"""Where the toolchain is unpacked, relative to a build's directory."""
 DOWNLOAD_FAILED: Final = 90
 HASH_DIFFERS: Final = 91
 """Exit statuses of `render_fetch_toolchain`, which cargo does not use."""
@@ -23,7 +23,7 @@ _OFFICIAL_SERVER: Final = "https://static.rust-lang.org"
 def chosen_server() -> str:
     """Return the URL from which a host downloads.  Raises RequestWrong."""
     server = os.environ.get(MIRROR) or _OFFICIAL_SERVER
-    # Each user of the host could read a password in curl's arguments.
+    # Any user of the host could read a password in curl's arguments.
     if not re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", server):
         text = f"{MIRROR} must be a URL like https://example.org/rust, without a login or a query, or be unset"
         raise RequestWrong(text, hint="flightmode provision --help")

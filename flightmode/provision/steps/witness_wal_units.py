@@ -86,7 +86,7 @@ def adapt_wal_units(config: Config, wanted: DesiredHost, facts: HostFacts) -> De
     if _find_port_holder(config, wanted, facts):
         port = config.nodes[wanted.name].wal_port
         wanted = _change_file(wanted, _RULES, remove_guarded_port(_read_rules(wanted), port))
-        wanted = replace(wanted, ports=tuple(each for each in wanted.ports if each != port))
+        wanted = replace(wanted, ports=tuple(other for other in wanted.ports if other != port))
         files = tuple(each for each in wanted.files if Path(each.path).name not in WAL_UNITS)
         return replace(wanted, files=files, units=tuple(each for each in wanted.units if each not in WAL_UNITS))
     if WAL_STORE in wanted.units and facts.behind_nat:

@@ -46,7 +46,7 @@ RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
 def render_haproxy_unit(floating: FloatingSettings | None = None) -> str:
     """Render HAProxy's unit.  It starts without the controller, and without any node.
 
-    If `--prepare` can't run, as after an upgrade of Python, the stored configuration serves.
+    If `--prepare` can't run, as with a damaged release, the stored configuration serves.
     Each request under way takes 60 to 800 kB, so a crowd could fill the memory.  The kernel must
     then end HAProxy, which is back in a second, and not the database or the application.
     """

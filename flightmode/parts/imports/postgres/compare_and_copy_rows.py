@@ -116,8 +116,8 @@ async def copy_table(source: Connection, copy: Connection, table: ImportedTable)
     into = sql.as_bytes(t"COPY {name:i} {columns:q} FROM STDIN (ENCODING {encoding:l})", copy)
     triggers = t"SELECT tgname, tgenabled FROM pg_trigger WHERE tgrelid = {name.as_string():l}::regclass"
     async with copy.transaction():
-        found = await fetch_rows(copy, triggers + t" AND tgenabled IN ('A', 'R')")
-        for trigger, _ in found:
+        firing = await fetch_rows(copy, triggers + t" AND tgenabled IN ('A', 'R')")
+        for trigger, _ in firing:
             await fetch_rows(copy, t"ALTER TABLE ONLY {name:i} DISABLE TRIGGER {trigger:i}")
         await fetch_rows(copy, t"DELETE FROM ONLY {name:i}")
         for setting in (*READING_TEXT, "lc_monetary"):
@@ -125,7 +125,7 @@ async def copy_table(source: Connection, copy: Connection, table: ImportedTable)
         async with source.cursor().copy(out) as reading, copy.cursor().copy(into) as writing:
             async for data in reading:
                 await writing.write(data)
-        for trigger, kind in found:
+        for trigger, kind in firing:
             when = t"ALWAYS" if kind == "A" else t"REPLICA"
             await fetch_rows(copy, t"ALTER TABLE ONLY {name:i} ENABLE {when:q} TRIGGER {trigger:i}")
     await fetch_rows(copy, t"ANALYZE {name:i}")

@@ -31,7 +31,7 @@ class ChangesQuery:
 
     def matches_table(self, schema: str, table: str) -> bool:
         """Whether `table` of the question is this one, exactly or as SQL would read it."""
-        quoted = [quote_qualified_name(each) for each in (schema, table)]
+        quoted = [quote_qualified_name(name) for name in (schema, table)]
         spellings = {table, quoted[1]}
         spellings |= {f"{one}.{two}" for one in (schema, quoted[0]) for two in spellings}
         return self.table is None or bool({self.table, self.table.lower()} & spellings)

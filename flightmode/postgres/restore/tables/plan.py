@@ -182,8 +182,8 @@ async def plan_copies(
 async def _report_unlogged_tables(old: DataSession, tables: Sequence[SourceTable]) -> list[TableRestoreStep]:
     """Report the tables and partitions that recovery has emptied."""
     unlogged = t"WHERE relkind = 'r' AND relpersistence = 'u' ORDER BY 2"
-    found = [await old.query(t"{build_parts_query(table.quoted_name)} {unlogged}") for table in tables]
-    names = dict.fromkeys(name for rows in found for _, name, _ in rows)
+    parts = [await old.query(t"{build_parts_query(table.quoted_name)} {unlogged}") for table in tables]
+    names = dict.fromkeys(name for rows in parts for _, name, _ in rows)
     return [_build_unlogged_step(name) for name in names]
 
 

@@ -63,7 +63,7 @@ def test_one_older_machine_is_refused(release: str) -> None:
     [
         (replace(node(OLDEST), accepts_unsigned_orders=True), "still obeys unsigned orders"),
         (replace(node(OLDEST), admits_apps_to_etcd=True), "still lets application machines write to etcd"),
-        (replace(node(OLDEST), has_open_secrets=True), "has not closed its secrets to PostgreSQL"),
+        (replace(node(OLDEST), has_open_secrets=True), "still lets PostgreSQL read its secrets"),
         (node(OLDEST, HostProcess("unit", "agent", OLD)), f"still runs the agent of {OLD}"),
     ],
 )
