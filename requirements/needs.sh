@@ -188,6 +188,13 @@ need_venv() {
     fi
     step "make the virtual environment .venv with $python" "rm -rf .venv and try again" \
         as_owner "$python" -m venv --clear "$VENV"
+    # Some builds come without bytecode, and a process that compiles its imports keeps that memory.
+    local library
+    library=$("$python" -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
+    if as_owner test -w "$library"; then
+        step "compile Python's standard library" "make $library writable, or read-only" \
+            as_owner "$python" -m compileall -q -j 0 -x '/(site-packages|test|idlelib|tkinter|turtledemo)/' "$library"
+    fi
 }
 
 need_python() { need_packages packages; }
