@@ -15,6 +15,7 @@ from typing import Final
 
 from flightmode.agent.journal_file import JournalFile, JournalRecord
 from flightmode.decide.describe_actions import is_routine
+from flightmode.path_exists import path_exists
 from flightmode.process import durable_write
 
 ARCHIVE: Final = "decisions.jsonl"
@@ -30,7 +31,7 @@ _HOUR_S: Final = 3600.0
 def list_archive_files(directory: Path) -> list[Path]:
     """Return the archive's files, oldest first."""
     current = directory / ARCHIVE
-    return [*_list_compressed_files(directory), *([current] if current.exists() else [])]
+    return [*_list_compressed_files(directory), *([current] if path_exists(current) else [])]
 
 
 def _compress_file(path: Path) -> bytes:

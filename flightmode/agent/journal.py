@@ -21,6 +21,7 @@ from flightmode.agent.journal_file import JournalFile, JournalRecord
 from flightmode.decide.describe_actions import is_routine
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
+from flightmode.path_exists import path_exists
 
 _QUIET_S = 10.0
 _FILE_BYTES = 16 << 20
@@ -110,6 +111,6 @@ class FileJournal:
     def _rotate(self) -> None:
         for number in range(_FILES - 1, 0, -1):
             older = self.path.with_suffix(f".jsonl.{number}")
-            if older.exists():
+            if path_exists(older):
                 older.replace(self.path.with_suffix(f".jsonl.{number + 1}"))
         self.path.replace(self.path.with_suffix(".jsonl.1"))

@@ -7,6 +7,7 @@ from pathlib import Path
 from flightmode.agent.journal_deduplication import HistoryDeduplicator
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
+from flightmode.path_exists import path_exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +31,11 @@ class JournalFile:
         """The timeline histories that this process has written to the file."""
 
     def is_larger_than(self, size: int) -> bool:
-        return self.path.exists() and self.path.stat().st_size > size
+        return path_exists(self.path) and self.path.stat().st_size > size
 
     def append(self, record: JournalRecord) -> None:
         """Write a record, and create the file if it is missing.  Raises OSError."""
-        was_known = self._is_known and self.path.exists()
+        was_known = self._is_known and path_exists(self.path)
         self._is_known = False
         if not was_known:
             # Lost lines may have held a history that later lines would refer to.

@@ -28,6 +28,7 @@ from flightmode.model.wal.copy_survey import THIS_NODE, WITNESS_COPY, CopySurvey
 from flightmode.model.wal.longest_history import Copy, LongestHistory, Piece, SilentCopy, WalRange, find_shared_end
 from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir import rebuild_from_backup
 from flightmode.postgres.datadir.preserve_wal_across_rewind import remove_saved_segments, saved_wal_dir
 from flightmode.postgres.settings import PostgresConfig
@@ -241,7 +242,7 @@ class WitnessAndStorages:
 
     def _list_unfetched(self, plan: LongestHistory) -> list[tuple[int, Piece]]:
         stored = ((number, x) for number, x in self._choose_sources(plan).items() if x.copy in self._stored)
-        return [(number, x) for number, x in stored if not self._locate_segment(x.copy, number).exists()]
+        return [(number, x) for number, x in stored if not path_exists(self._locate_segment(x.copy, number))]
 
     async def _fetch_segment(self, number: int, piece: Piece) -> tuple[Piece, str] | None:
         (archive, catalog), path = self._stored[piece.copy], self._locate_segment(piece.copy, number)

@@ -30,6 +30,7 @@ from flightmode.model.backups.backup_archive import (
     WalReport,
 )
 from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StanzaUpgrade
+from flightmode.path_exists import path_exists
 from flightmode.postgres.major_upgrade.unarchived_old_wal import OldWal, last_record_end
 from flightmode.steward.duty import DutyContext
 
@@ -125,7 +126,7 @@ class OldVersionDuty:
     async def _upload_old_file(self, old_archive: BackupArchive, name: str, valid_bytes: int | None) -> None:
         """Upload one file if this node has it.  With `valid_bytes`, upload a copy with zeros after those."""
         path = self._old_wal.path / name
-        if not path.exists():
+        if not path_exists(path):
             _log.warning("this node lacks WAL from before the upgrade", segment=name)
             return
         if valid_bytes is not None:

@@ -50,6 +50,7 @@ from flightmode.model.wal.longest_history import Copy
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.model.wal.timeline import StoredTimeline, TimelineHistory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.wal.gradual_segment_padding import SegmentDeadline
 from flightmode.postgres.wal.position_and_retention_slot import WalReplayPosition, WalWritePosition
 from flightmode.steward.duty import DutyContext
@@ -510,7 +511,7 @@ class StandbyArchiveDuty:
         for segment in wal_report.sought:
             path = self._server.wal / segment.file_name(segment_bytes)
             # A file beyond the replay position may be a recycled one that still holds older WAL.
-            if segment.end_lsn(segment_bytes) <= replayed.position and path.exists():
+            if segment.end_lsn(segment_bytes) <= replayed.position and path_exists(path):
                 await self._archive.push_segment(path)
 
 

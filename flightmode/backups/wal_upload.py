@@ -46,6 +46,7 @@ from flightmode.model.backups.backup_archive import (
 from flightmode.model.backups.stored_files import ExtendedFiles
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
 
 _log = structlog.get_logger("steward.upload_wal")
@@ -273,7 +274,7 @@ class WalUploader:
             live.history, first_number, upload_round.current_segment_number, segment_bytes, catalog.files
         )
         missing_names = (segment.file_name(segment_bytes) for segment in missing)
-        copied_names = await self._inherit([name for name in missing_names if not (self._server.wal / name).exists()])
+        copied_names = await self._inherit([name for name in missing_names if not path_exists(self._server.wal / name)])
         copied_files = dict.fromkeys(copied_names, StoredFile(upload_round.wall_s))
         return replace(catalog, files=ExtendedFiles(catalog.files, copied_files))
 
@@ -362,7 +363,7 @@ class WalUploader:
 
         async def upload(segment: WalSegment) -> None:
             path = self._server.wal / segment.file_name(segment_bytes)
-            if not path.exists():
+            if not path_exists(path):
                 result.absent.append(segment)
                 return
             try:
@@ -413,7 +414,7 @@ class WalUploader:
             self._lineage_stored_after = newest_full
         uploaded = {}
         for name in history_file_names(catalog.lineage.live_branch.history):
-            if name not in catalog.files and (self._server.wal / name).exists():
+            if name not in catalog.files and path_exists(self._server.wal / name):
                 await self._archive.push_segment(self._server.wal / name)
                 uploaded[name] = StoredFile(0.0)
         return replace(catalog, recorded=catalog.lineage, files=ExtendedFiles(catalog.files, uploaded))
@@ -429,7 +430,7 @@ class WalUploader:
             if segment.number >= upload_round.current_segment_number:
                 # This server has not completed that segment yet.
                 foreign.append(segment)
-            elif segment >= self._compared_until and (self._server.wal / name).exists():
+            elif segment >= self._compared_until and path_exists(self._server.wal / name):
                 local_checksum = await self._server.checksum(name)
                 if local_checksum not in (None, file.checksum):
                     foreign.append(segment)

@@ -45,6 +45,7 @@ from flightmode.machine.disk_write_meter import DiskWriteMeter
 from flightmode.machine.nat_listen_address import listen_address
 from flightmode.model.cluster.failover_readiness_results import SecretsProgress
 from flightmode.model.cluster.member import ClusterNode, NodeKind
+from flightmode.path_exists import path_exists
 from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.password_change_log import is_renewal_open
 from flightmode.pki.private_files import write_public
@@ -282,11 +283,11 @@ def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:
     If the machine has none (a container, an image that was never booted), one is generated and
     saved, so that a restarted agent is not mistaken for another machine's.
     """
-    found = known.read_text().strip("\0 \n") if known.exists() else ""
+    found = known.read_text().strip("\0 \n") if path_exists(known) else ""
     if found not in ("", "uninitialized"):
         return found
     kept = GuardedPath(state_dir, "machine-id")
-    if not kept.exists() or not kept.read_bytes().strip(b"\0"):
+    if not path_exists(kept) or not kept.read_bytes().strip(b"\0"):
         state_dir.mkdir(parents=True, exist_ok=True)
         write_public(kept, uuid.uuid4().hex)
     return kept.read_text().strip()

@@ -20,6 +20,7 @@ from flightmode.parts.cache.local_node import NO_ANSWER, POLL_S, LocalCacheNode,
 from flightmode.parts.cache.reload_secrets import digest_fixed_settings, reload_secrets
 from flightmode.parts.cache.repair_data_files import DAMAGED, repair_data_files
 from flightmode.parts.cache.rules import startup_role
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_private
 from flightmode.signals import reset_signals
 
@@ -31,7 +32,7 @@ _BACK_S: Final = 600.0
 def run_sentinel(local: LocalCacheNode) -> None:
     """Become the Sentinel."""
     path = Path(local.settings.state_dir, cache.SENTINEL_CONF)
-    before = path.read_text(errors="replace") if path.exists() else ""
+    before = path.read_text(errors="replace") if path_exists(path) else ""
     lines = startup_role.render_sentinel_state(local.settings, before, asyncio.run(local.build_client().observe_all()))
     local.exec_with_config(cache.SENTINEL_CONF, local.settings.state_dir, lines, "--sentinel")
 
@@ -44,7 +45,7 @@ def run_server(local: LocalCacheNode) -> None:
     began_s, told = time.monotonic(), ""
     while True:
         seen, waited_s = asyncio.run(local.build_client().observe_all()), time.monotonic() - began_s
-        has_data, is_damaged = local.complete.exists(), local.complete.with_name(DAMAGED).exists()
+        has_data, is_damaged = path_exists(local.complete), path_exists(local.complete.with_name(DAMAGED))
         role = startup_role.decide_server_start(
             local.me, seen, has_data=has_data, waited_s=waited_s, is_damaged=is_damaged
         )
@@ -74,7 +75,7 @@ def build_respawn_argv(pid: int) -> list[str]:
 
 async def allow_promotion(local: LocalCacheNode) -> None:
     """Let the Sentinels promote the starting server, once it has the data."""
-    had_data, began_s, client = local.complete.exists(), time.monotonic(), local.build_client(NODE)
+    had_data, began_s, client = path_exists(local.complete), time.monotonic(), local.build_client(NODE)
     while True:
         server, waited_s = await client.observe_server(local.me), time.monotonic() - began_s
         if server and startup_role.may_be_promoted(server, had_data=had_data, waited_s=waited_s):

@@ -18,6 +18,7 @@ from flightmode.model.app.cache import EVICTION, NODE, SETTINGS
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, connect_blocking
 from flightmode.parts.cache.eviction import keep_evicting
 from flightmode.parts.cache.flush_guard import guard_queues
+from flightmode.path_exists import path_exists
 from flightmode.signals import reset_signals
 
 _AGAIN_S: Final = 0.25
@@ -58,7 +59,7 @@ def evict_when_full(directory: Path) -> NoReturn:
     """
     # In the middle of an upgrade the file may be missing.  The server then still evicts by itself.
     path = directory / EVICTION
-    policy = path.read_text().strip() if path.exists() else "noeviction"
+    policy = path.read_text().strip() if path_exists(path) else "noeviction"
     works = (partial(keep_evicting, policy=policy), guard_queues)
     due_s = {_run_with_reconnect(directory, each): 0.0 for each in works}
     while True:

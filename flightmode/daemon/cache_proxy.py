@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.app import cache
+from flightmode.path_exists import path_exists
 from flightmode.signals import reset_signals
 
 _UNIT: Final = Path("/etc/systemd/system", cache.PROXY)
@@ -27,11 +28,11 @@ def reload_proxy(directory: Path, run_dir: Path) -> None:
     began_ns = time.time_ns()
     # HAProxy creates its socket when it starts.
     for path in (directory / cache.PROXY_CONF, directory / cache.PROXY_STATE, _UNIT):
-        if path.exists() and _is_newer(path, admin):
+        if path_exists(path) and _is_newer(path, admin):
             raise OSError(f"{path.name} has changed")
-    loaded = marker if marker.exists() else admin
+    loaded = marker if path_exists(marker) else admin
     if _is_newer(certificate := directory / "tls/peer.pem", loaded):
-        if (run_dir / _HAS_NEW_CAS).exists():
+        if path_exists(run_dir / _HAS_NEW_CAS):
             raise OSError("HAProxy takes no certificate after new CAs")
         _update_haproxy_tls_file(admin, "cert", certificate)
     if _is_newer(authorities := directory / "tls/ca.crt", loaded):

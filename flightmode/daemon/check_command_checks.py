@@ -28,6 +28,7 @@ from flightmode.model.backups.backup_archive import StorageTrial
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.path_exists import path_exists
 from flightmode.pki import SECRETS, check_certificate, read_secret
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.pki.signing_keys import read_order_keys
@@ -214,7 +215,7 @@ def check_fence_privileges(place: ClusterDir, node: str) -> Iterator[Finding]:
     if os.geteuid() != 0 and (wants.cgroup or wants.nft or wants.watchdog):
         text = "not root: skipped the fence checks that need root"
         yield advise(text, "sudo flightmode check")
-    if wants.watchdog is not None and not wants.watchdog.exists():
+    if wants.watchdog is not None and not path_exists(wants.watchdog):
         text = f"there is no {wants.watchdog} on this machine"
         yield alarm(text, "modprobe softdog")
     if wants.nft and shutil.which("nft") is None:

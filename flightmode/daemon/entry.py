@@ -33,6 +33,7 @@ from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, 
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend
+from flightmode.path_exists import path_exists
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.systemd_watchdog import feed_watchdog
 from flightmode.signals import reset_signals
@@ -60,7 +61,7 @@ async def prepare_haproxy_config(directory: Path, program: str = PROGRAM) -> lis
     state, clock = (EntryStateDir(Path(load_entry_settings(directory).state_dir), program), SystemClock())
     async with state.hold_lock():
         _, problems = await HaproxyPlanner(directory, state, clock.now_s, clock.wall_s).update_plan(None)
-        if problems and not state.config.exists():
+        if problems and not path_exists(state.config):
             raise HaproxyRefuses("; ".join(problems))
         if problems:
             await state.validate_config()

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from flightmode.model.cluster.etcd_start import EtcdData
+from flightmode.path_exists import path_exists
 from flightmode.process import durable_write
 from flightmode.signals import reset_signals
 from flightmode.store.etcd_local_member import LocalEtcdMember
@@ -29,7 +30,7 @@ def start_etcd(guard_dir: Path, argv: Sequence[str]) -> None:
             sys.exit("etcd does not start without its votes: flightmode explain FM661")
         os.environ.update(variables)
     local.note_start()
-    if local.rejoining.exists() or not local.served.exists():
+    if path_exists(local.rejoining) or not path_exists(local.served):
         # It stays in the unit's cgroup, so it ends with etcd.
         module = [sys.executable, *sys.orig_argv[1 : -len(argv) - 2]]
         subprocess.run(["setsid", "--fork", *module, "finish", str(guard_dir), *argv], check=True)
@@ -39,10 +40,10 @@ def start_etcd(guard_dir: Path, argv: Sequence[str]) -> None:
 def finish_start(guard_dir: Path, argv: Sequence[str]) -> None:
     """Record that this machine has a log, and get a new member its vote.  Raises OSError."""
     local = LocalEtcdMember(guard_dir, argv)
-    while not (local.data / "wal").exists():
+    while not path_exists(local.data / "wal"):
         time.sleep(0.1)
     durable_write.write_file(local.served, "")
-    if local.rejoining.exists():
+    if path_exists(local.rejoining):
         from flightmode.store.etcd_rejoin import claim_vote
 
         asyncio.run(claim_vote(local))

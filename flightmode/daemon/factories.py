@@ -25,6 +25,7 @@ from flightmode.model.cluster.member import NodeKind
 from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.model.hosts.api_and_ssh_address import bracket_ipv6
 from flightmode.model.node_users import POSTGRES_TLS
+from flightmode.path_exists import path_exists
 from flightmode.pki import client_context, read_secret
 from flightmode.pki.private_files import CLIENTS
 from flightmode.pki.signing_keys import read_order_keys
@@ -74,7 +75,7 @@ def postgres_config(config: Config, node: str, major: int | None = None) -> Post
         gid=user.pw_gid,
         pg_major=major,
         also_at=config.postgres.also_at,
-        clients_ca=clients_ca if (clients_ca := tls_dir / CLIENTS).exists() else None,
+        clients_ca=clients_ca if path_exists(clients_ca := tls_dir / CLIENTS) else None,
         archive_every_s=None if config.backup.kind is None else config.backup.archive_every_s,
         copy_mb_per_s=config.postgres.copy_mb_per_s,
         behind_nat=listen_address(me.host) != me.host,

@@ -8,6 +8,7 @@ from pathlib import Path
 from flightmode.errors import ProgramMissing, RequestWrong
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import make_private_directory
 from flightmode.postgres.system.os_user import look_up_system_user
 
@@ -46,7 +47,7 @@ def fence_argv(
     if settings.kind is NodeKind.WITNESS:
         raise RequestWrong(f"{node} is a witness: it has no PostgreSQL, so it needs no fence")
     argv = [BINARY, "--socket", str(locations.fence_socket), "--node", node]
-    if locations.heartbeat_key_file.exists():
+    if path_exists(locations.heartbeat_key_file):
         argv += ["--heartbeat-key", str(locations.heartbeat_key_file)]
     if not root:
         return argv
@@ -58,7 +59,7 @@ def fence_argv(
     if config.fence.nft:
         table = f"flightmode-{node}"[:_TABLE_LETTERS]
         argv += ["--nft-table", table, "--nft-port", str(settings.postgres_port)]
-    if watchdog is not None and not watchdog.exists():
+    if watchdog is not None and not path_exists(watchdog):
         watchdog = None
     device = config.fence.watchdog or watchdog
     if device is not None:

@@ -20,6 +20,7 @@ from flightmode.errors import FlightmodeError, RequestOpen
 from flightmode.model.postgres.upgrade_disk_state import UpgradeObstacle, UpgradeWarning
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
+from flightmode.path_exists import path_exists
 from flightmode.postgres.major_upgrade.rehearsal import upgrade_copy
 from flightmode.postgres.major_upgrade.upgrade_steps import LocalMajorUpgrade
 from flightmode.postgres.restore.scratch_server import ScratchServer
@@ -34,7 +35,7 @@ async def find_upgrade_blockers(cluster_dir: ClusterDir, node: str, major: int) 
     """Ask this node's running server what prevents the upgrade.  Raises PostgresError."""
     own = postgres_config(cluster_dir.config, node)
     found = await LocalMajorUpgrade(own, _bin_dir_resolver(cluster_dir)).find_obstacles(major)
-    if cluster_dir.node_locations(node).staging_dir.exists():
+    if path_exists(cluster_dir.node_locations(node).staging_dir):
         problem = f"{node} has a staging copy, which the new version could not start"
         found += (UpgradeObstacle("staging", problem, f"flightmode staging down --on {node}"),)
     return {"obstacles": [asdict(each) for each in found], "archives": await has_user_archive(own)}

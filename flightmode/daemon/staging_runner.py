@@ -19,6 +19,7 @@ from typing import Final
 from flightmode import _native
 from flightmode.model.backups.staging_copy_record import EMPTY, RUN, SETTINGS
 from flightmode.parts.staging.postgres import chown_and_empty_directory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.system.bin_dir import expected_bin_dir
 from flightmode.proxy.staging_proxy import log_refused_logins, start_staging_proxy
 from flightmode.signals import reset_signals
@@ -57,7 +58,7 @@ def bin_dir_for_data(data_dir: Path, bin_dir: Path) -> Path:
     A configured path may end with a number that is no version of PostgreSQL.
     """
     other = expected_bin_dir(bin_dir, int((data_dir / "PG_VERSION").read_text()))
-    return other if (other / "postgres").exists() else bin_dir
+    return other if path_exists(other / "postgres") else bin_dir
 
 
 def _run_postgres(home: Path, bin_dir: Path, proxy: _native.Proxy) -> None:

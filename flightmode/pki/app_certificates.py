@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from flightmode.path_exists import path_exists
 from flightmode.pki.authority import CA_DAYS, CertificateAuthority
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca, read_certificate
 from flightmode.pki.private_files import APPS, write_public
@@ -26,7 +27,7 @@ def load_or_create_apps_ca(home: Path, before: bytes = b"") -> CertificateAuthor
     Raises FileMissing if the cluster's CA is not here, or the key of this one has been taken away.
     """
     cluster, mine = CertificateAuthority.load(home / "ca"), home / "ca" / "apps"
-    if not (mine / "ca.key").exists() and find_missing_ca_key(home) is None:
+    if not path_exists(mine / "ca.key") and find_missing_ca_key(home) is None:
         made = CertificateAuthority.create(f"{cluster.common_name} applications")
         replace(made, before=before).save(mine)
     return CertificateAuthority.load(mine)
@@ -38,9 +39,9 @@ def find_missing_ca_key(home: Path) -> Path | None:
     The applications' CA may be replaced only while nobody trusts it, or it would lock out proxies and deputies.
     """
     known, keys = home / "ca" / "apps" / "ca.crt", [home / "ca" / "ca.key"]
-    if known.exists() and any(known.read_bytes() in each.read_bytes() for each in home.glob(f"*/*/tls/{APPS}")):
+    if path_exists(known) and any(known.read_bytes() in each.read_bytes() for each in home.glob(f"*/*/tls/{APPS}")):
         keys.append(known.with_suffix(".key"))
-    return next((each for each in keys if not each.exists()), None)
+    return next((each for each in keys if not path_exists(each)), None)
 
 
 def extend_old_authorities(home: Path) -> None:
@@ -62,7 +63,7 @@ def read_apps_ca_certificates(home: Path) -> bytes | None:
     if find_missing_ca_key(home) is None:
         return load_or_create_apps_ca(home).trusted_ca_pem
     known = home / "ca" / "apps" / "ca.crt"
-    return known.read_bytes() if known.exists() else None
+    return known.read_bytes() if path_exists(known) else None
 
 
 def replace_certificates_with_etcd_access(home: Path, names: Iterable[str]) -> None:
@@ -92,7 +93,7 @@ def issue_and_save_certificate(apps: CertificateAuthority, cluster: CertificateA
 def has_etcd_access(home: Path, name: str) -> bool:
     """Whether its certificate is one that etcd trusts."""
     tls = _app_tls_dir(home, name)
-    if not (tls / f"{_STEM}.crt").exists():
+    if not path_exists(tls / f"{_STEM}.crt"):
         return False
     return is_signed_by_cluster_ca(tls, _STEM)
 

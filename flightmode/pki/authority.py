@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from flightmode.errors import CertificateInvalid
+from flightmode.path_exists import path_exists
 from flightmode.pki.key_pair_files import write_key_pair
 from flightmode.pki.private_files import (
     APPS,
@@ -95,7 +96,7 @@ class CertificateAuthority:
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CertificateInvalid(f"{directory / 'ca.key'} is not an EC key")
         before = directory / BEFORE
-        return cls(certificate, key, before.read_bytes() if before.exists() else b"")
+        return cls(certificate, key, before.read_bytes() if path_exists(before) else b"")
 
     def save(self, directory: Path) -> None:
         """Write `ca.crt` and `ca.key` (0600); make the directory if need be."""
@@ -103,7 +104,7 @@ class CertificateAuthority:
         if self.before:
             write_public(directory / BEFORE, self.before)
         # A first CA counts once it has its key, and a later one once its certificate has changed.
-        if not (directory / "ca.key").exists():
+        if not path_exists(directory / "ca.key"):
             write_public(directory / "ca.crt", self.pem)
         write_key_pair(directory, "ca", _key_pem(self.key), self.pem)
 

@@ -16,6 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from flightmode.path_exists import path_exists
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.certificate_checks import is_signed_by, read_certificate
 from flightmode.pki.private_files import SERVES_FROM
@@ -31,7 +32,7 @@ def issue_browser_certificates(home: Path, node: str) -> bytes | None:
     None if the key that signed the node's certificate is not here.  The node then keeps the file that it has.
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
-    if not (home / "ca" / "ca.key").exists():
+    if not path_exists(home / "ca" / "ca.key"):
         return None
     authority = CertificateAuthority.load(home / "ca")
     own = read_certificate(home / "nodes" / node / "tls" / "node.crt")

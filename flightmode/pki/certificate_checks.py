@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import NameOID
 
 from flightmode.errors import CertificateInvalid, FlightmodeError
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import APPS, check_private, check_readable
 from flightmode.pki.renewal_hint import RENEWAL
 
@@ -80,7 +81,7 @@ def is_key_pair(key: Path, certificate: Path) -> bool:
 def _find_issuer(certificate: x509.Certificate, path: Path, directory: Path) -> x509.Certificate:
     """Return the certificate's issuer from `ca.crt` or `apps.crt`."""
     apps = directory / APPS
-    known = _load_certificates(directory / "ca.crt") + (_load_certificates(apps) if apps.exists() else [])
+    known = _load_certificates(directory / "ca.crt") + (_load_certificates(apps) if path_exists(apps) else [])
     for each in known:
         if is_signed_by(certificate, each):
             return each

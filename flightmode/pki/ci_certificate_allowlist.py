@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import read_private_text
 from flightmode.pki.revoked_serials import REVOKED, read_shipped_serials
 from flightmode.shell_template import sh
@@ -35,7 +36,7 @@ class CiCertificate:
 def read_ci_certificates(secrets_dir: Path) -> dict[str, CiCertificate]:
     """Read the list, by name.  A missing one is empty.  Raises FileMissing, FileUnsafe."""
     path = secrets_dir / CI_CERTIFICATES
-    if not path.exists():
+    if not path_exists(path):
         return {}
     try:
         return {

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import make_private_directory, read_private_text, write_private
 from flightmode.shell_template import sh
 
@@ -32,7 +33,7 @@ def read_admissions(secrets_dir: Path) -> dict[str, DeputyAdmission]:
     A cluster of release 0.1 has no list yet, which counts as an empty one.
     """
     path = secrets_dir / ADMISSIONS
-    if not path.exists():
+    if not path_exists(path):
         return {}
     try:
         return {

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import DirectoryUnwritable
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_private, write_public
 from flightmode.process import durable_write
 from flightmode.shell_template import sh
@@ -48,7 +49,7 @@ def _finish_key_pair(waiting: Path) -> None:
 
     key, certificate = (waiting.with_name(f"{waiting.stem[1:]}.{end}") for end in ("key", "crt"))
     # A missing certificate may have been revoked.
-    if certificate.exists() and not is_key_pair(key, certificate) and is_key_pair(key, waiting):
+    if path_exists(certificate) and not is_key_pair(key, certificate) and is_key_pair(key, waiting):
         try:
             durable_write.rename(waiting, certificate)
         except OSError as wrong:

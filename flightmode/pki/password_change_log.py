@@ -11,6 +11,7 @@ from typing import Final
 
 from flightmode.changes_made import note_change
 from flightmode.model.cluster.signing_keys import ORDER_KEY
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import read_private_text, write_private
 
 CHANGES: Final = "password-changes"
@@ -22,7 +23,7 @@ RENEWAL_BEGINS: Final = "secrets-renew"
 def read_password_changes(directory: Path) -> list[str]:
     """Return the lines, oldest first.  Raises FileUnsafe, FileMissing."""
     path = directory / CHANGES
-    return read_private_text(path).splitlines() if path.exists() else []
+    return read_private_text(path).splitlines() if path_exists(path) else []
 
 
 def record_password_change(directory: Path, name: str) -> bytes:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import make_private_directory, read_private_text, write_private
 
 HEARTBEAT_KEY: Final = "heartbeat"
@@ -25,7 +26,7 @@ _BYTES: Final = 24
 def create_missing_secrets(directory: Path, names: Iterable[str] = SECRETS) -> tuple[str, ...]:
     """Create the missing secrets, and return their names.  Existing ones are never changed."""
     make_private_directory(directory)
-    made = tuple(name for name in names if not (directory / name).exists())
+    made = tuple(name for name in names if not path_exists(directory / name))
     for name in made:
         write_private(directory / name, f"{generate_secret()}\n")
     return made
@@ -53,7 +54,7 @@ def read_old_and_new_password(directory: Path, name: str) -> tuple[str, str] | N
     A password that somebody has written into the secret's own file ends the change.
     """
     path = directory / f"{name}{BOTH}"
-    both = read_private_text(path).split() if path.exists() else []
+    both = read_private_text(path).split() if path_exists(path) else []
     if len(both) != 2 or read_secret(directory, name) not in both:
         return None
     return both[0], both[1]

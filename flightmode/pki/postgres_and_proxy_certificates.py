@@ -14,6 +14,7 @@ from cryptography import x509
 
 from flightmode.errors import BundleMissing
 from flightmode.model.node_users import PROXY_UNIT_NAME
+from flightmode.path_exists import path_exists
 from flightmode.pki.app_certificates import load_or_create_apps_ca
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.certificate_checks import read_certificate
@@ -28,7 +29,7 @@ def read_service_certificates(home: Path, node: str) -> dict[str, bytes]:
     """Return PostgreSQL's `server.*` and the proxy's `client.*`.  Raises BundleMissing."""
     own, tls = home / "nodes" / node / "tls" / "node.crt", home / "parts" / node / "tls"
     digest = hashlib.sha256(own.read_bytes()).hexdigest()
-    is_whole = all((tls / name).exists() for name in (_FOLLOWS, *_FILES))
+    is_whole = all(path_exists(tls / name) for name in (_FOLLOWS, *_FILES))
     if not is_whole or (tls / _FOLLOWS).read_text() != digest:
         _issue_certificates(home, node, read_certificate(own), tls)
         write_public(tls / _FOLLOWS, digest)
@@ -36,7 +37,7 @@ def read_service_certificates(home: Path, node: str) -> dict[str, bytes]:
 
 
 def _issue_certificates(home: Path, node: str, own: x509.Certificate, tls: Path) -> None:
-    if not (home / "ca" / "ca.key").exists():
+    if not path_exists(home / "ca" / "ca.key"):
         raise BundleMissing(
             f"PostgreSQL on {node} needs a certificate of its own, and issuing one needs "
             f"{home}/ca/ca.key: put that file back for this one run"

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from flightmode.changes_made import note_change
 from flightmode.errors import CertificateInvalid
+from flightmode.path_exists import path_exists
 from flightmode.pki.authority import CA_DAYS, CertificateAuthority
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.private_files import make_private_directory, write_private, write_public
@@ -67,7 +68,7 @@ def read_issued_certificates(home: Path, name: str) -> IssuedCertificates:
         home / "nodes" / name / "tls",
         frozenset(_list_node_serials(home, name)),
     )
-    if path.exists():
+    if path_exists(path):
         return IssuedCertificates(read_certificate(path), serials)
     since = read_certificate(tls / "node.crt").not_valid_before_utc
     return IssuedCertificates(read_certificate(tls / "ca.crt"), serials, since)
@@ -150,9 +151,9 @@ def update_revocation_list(home: Path) -> bytes | None:
     A cluster has a list before anything is revoked.  Otherwise etcd would have to restart while a node is lost.
     """
     path, listed, revoked = home / _LIST, _read_listed_serials(home), read_serials(home / "secrets" / REVOKED)
-    if (home / "ca" / "ca.key").exists() and not (path.exists() and revoked <= listed):
+    if path_exists(home / "ca" / "ca.key") and not (path_exists(path) and revoked <= listed):
         _write_list(home, listed | revoked)
-    return path.read_bytes() if path.exists() else None
+    return path.read_bytes() if path_exists(path) else None
 
 
 def _remove_certificates(home: Path, name: str, patterns: tuple[str, ...]) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing
+from flightmode.path_exists import path_exists
 from flightmode.shell_template import sh
 
 REVOKED: Final = "revoked-certificates"
@@ -27,7 +28,7 @@ def read_serials(path: Path) -> set[int]:
 
 def read_shipped_serials(path: Path) -> set[int]:
     """Like `read_serials`, on a node.  `provision` ships no empty file, so one has lost its numbers."""
-    is_there = path.exists()
+    is_there = path_exists(path)
     if not (serials := read_serials(path)) and is_there:
         raise FileMissing(f"{path} is damaged: it is empty", hint="flightmode provision")
     return serials

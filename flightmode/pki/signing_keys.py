@@ -6,6 +6,7 @@ from pathlib import Path
 
 from flightmode.errors import FileMissing
 from flightmode.model.cluster.signing_keys import ACCEPT_UNSIGNED, ORDER_KEY, OrderKeys, parse_order_keys
+from flightmode.path_exists import path_exists
 from flightmode.pki.passwords import generate_secret
 from flightmode.pki.private_files import read_private_text, write_private
 
@@ -29,7 +30,7 @@ def read_or_create_order_keys(home: Path) -> OrderKeys:
     path = home / "secrets" / ORDER_KEY
     if not os.path.lexists(path):
         authority = home / "ca" / "ca.key"
-        seed = read_private_text(authority) if authority.exists() else generate_secret()
+        seed = read_private_text(authority) if path_exists(authority) else generate_secret()
         key = hmac.digest(seed.encode(), b"flightmode order key", "sha256").hex()
         write_private(path, f"{key}\n{ACCEPT_UNSIGNED}\n")
     return read_order_keys(path.parent)

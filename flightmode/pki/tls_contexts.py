@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import CertificateInvalid, FlightmodeError
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import APPS, check_private, check_readable
 
 _IGNORE_CRITICAL: Final = ssl.VerifyFlags(0x10)
@@ -41,7 +42,7 @@ def substitute_server_context(directory: Path, certificate: str) -> ssl.SSLConte
 
 
 def _admit_clients(context: ssl.SSLContext, directory: Path, *, client_required: bool) -> ssl.SSLContext:
-    if (directory / APPS).exists():
+    if path_exists(directory / APPS):
         context.load_verify_locations(cafile=directory / APPS)
     context.verify_flags |= _IGNORE_CRITICAL
     context.verify_mode = ssl.CERT_REQUIRED if client_required else ssl.CERT_OPTIONAL

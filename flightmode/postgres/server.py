@@ -18,6 +18,7 @@ from flightmode.model.postgres.old_data import OldDataJudge
 from flightmode.model.postgres.postgres_state import FenceView, PostgresRole, PostgresRunState, PostgresView, SyncProof
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.path_exists import path_exists
 from flightmode.postgres import post_promotion_steps, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.hba import HbaFile
@@ -287,7 +288,7 @@ class PostgresServer:
         await run_in_thread(check, self._config.host, self._config.port)
         await run_in_thread(postmaster.create_runtime_dirs, self._config)
         await self._conf.validate_settings()
-        if self._conf.refused and not self._conf.path.exists():
+        if self._conf.refused and not path_exists(self._conf.path):
             raise self._conf.build_refusal_error(self._conf.refused)
         async with self._conf.writing:
             await run_in_thread(self._write_config_files, role, following, admit)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.cluster.etcd_start import EtcdData
+from flightmode.path_exists import path_exists
 
 _META: Final = struct.Struct("<16xI4xI4xQ24xQ")
 """The magic number, the page size, the root page and the transaction."""
@@ -27,7 +28,7 @@ _INDEXED: Final = re.compile(
 
 def inspect_member_dir(member: Path) -> EtcdData:
     """Judge the directory `member`.  Raises OSError."""
-    names = os.listdir(member / "wal") if (member / "wal").exists() else []
+    names = os.listdir(member / "wal") if path_exists(member / "wal") else []
     logs = sorted((member / "wal" / name for name in names if name.endswith(".wal")), reverse=True)
     applied = read_applied_index(member / "snap" / "db")
     if not logs:
@@ -38,7 +39,7 @@ def inspect_member_dir(member: Path) -> EtcdData:
 
 def read_applied_index(database: Path) -> int:
     """Return 0 for an unreadable file.  etcd itself refuses that, or builds it again from the log."""
-    if not database.exists():
+    if not path_exists(database):
         return 0
     with database.open("rb") as file:
         pages = (os.pread(file.fileno(), _META.size, at).ljust(_META.size) for at in (0, mmap.PAGESIZE))

@@ -12,6 +12,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from flightmode.model.cluster.etcd_start import ENDPOINTS_VARIABLE, MEMBER_VARIABLE, STARTS, EtcdData
+from flightmode.path_exists import path_exists
 from flightmode.process import durable_write
 from flightmode.store.etcd_data_files import inspect_member_dir
 
@@ -44,7 +45,7 @@ class LocalEtcdMember:
         if found is EtcdData.NONE:
             # With "existing", etcd would take whichever ID the others have for this address.
             has_joined = os.environ.get("ETCD_INITIAL_CLUSTER_STATE") == "existing"
-            return EtcdData.FORGOT if has_joined or self.served.exists() or self.rejoining.exists() else found
+            return EtcdData.FORGOT if has_joined or path_exists(self.served) or path_exists(self.rejoining) else found
         return EtcdData.CRASHES if found is EtcdData.WHOLE and len(self._read_starts()) >= _CRASHES else found
 
     def note_start(self) -> None:
@@ -66,14 +67,14 @@ class LocalEtcdMember:
             raise OSError(f"the disk of {self.data.parent} is nearly full, or read-only")
 
     def _read_starts(self) -> list[int]:
-        words = self._starts.read_bytes().split() if self._starts.exists() else []
+        words = self._starts.read_bytes().split() if path_exists(self._starts) else []
         return [int(each) for each in words if each.isdigit() and abs(time.time() - int(each)) < _CRASHES_WITHIN_S]
 
     def set_data_aside(self) -> None:
         """Keep the data of a member that etcd no longer has, in place of any that was kept before."""
         kept = self.data.with_suffix(".damaged")
-        if self.data.exists():
-            if kept.exists():
+        if path_exists(self.data):
+            if path_exists(kept):
                 shutil.rmtree(kept)
             durable_write.rename(self.data, kept)
         durable_write.remove_file(self._starts)

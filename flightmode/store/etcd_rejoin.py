@@ -9,6 +9,7 @@ from typing import Final
 
 from flightmode.errors import StoreError
 from flightmode.model.cluster.etcd_start import EtcdSeat, EtcdStartStep, choose_start_step
+from flightmode.path_exists import path_exists
 from flightmode.polling import Poll
 from flightmode.process import durable_write
 from flightmode.store import keys
@@ -31,7 +32,7 @@ async def arrange_start(local: LocalEtcdMember) -> dict[str, str] | None:
         async for _ in Poll(_TRIES_S, _AGAIN_S):
             members, known, seat = await _ask_majority(local, stores)
             mine, data = _find_own_member(local, known), local.judge_data()
-            step = choose_start_step(data, seat, is_rejoining=local.rejoining.exists())
+            step = choose_start_step(data, seat, is_rejoining=path_exists(local.rejoining))
             if step is EtcdStartStep.START:
                 return {}
             if told != (told := _describe_step(local, step, seat)):

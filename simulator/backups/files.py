@@ -1,5 +1,6 @@
 """Directories in memory, with the part of `pathlib.Path` that the backup code uses."""
 
+import errno
 from pathlib import Path
 from typing import cast
 
@@ -22,8 +23,9 @@ class _MemoryPath:
     def mkdir(self, **_: bool) -> None:
         """The directory always exists."""
 
-    def exists(self) -> bool:
-        return self.name in self._files
+    def stat(self) -> None:
+        if self.name not in self._files:
+            raise FileNotFoundError(errno.ENOENT, self.name)
 
     def read_bytes(self) -> bytes:
         try:

@@ -52,6 +52,24 @@ def test_ruff_holds_the_sent_modules_and_no_others_to_the_oldest_distribution_s_
     assert set(list_files_with_target(f"py{OLDEST.replace('.', '')}")) == set(list_sent_modules())
 
 
+def test_no_code_that_keeps_data_or_keys_takes_an_error_for_a_missing_file() -> None:
+    """`Path.exists` does since Python 3.14.  Use `path_exists`, which a module that is sent alone can't import."""
+    packages = (
+        "agent",
+        "backups",
+        "daemon",
+        "pki",
+        "postgres",
+        "store",
+        "parts/app/workers",
+        "parts/cache",
+        "parts/undo",
+    )
+    prefixes = tuple(f"flightmode/{package}/" for package in packages)
+    callers = {str(path.relative_to(ROOT)) for path, text in SOURCES.items() if ".exists()" in text}
+    assert {name for name in callers if name.startswith(prefixes)} <= set(list_sent_modules())
+
+
 def test_no_python_starts_through_the_link_to_the_current_release() -> None:
     """It would keep the link in `sys.path`, and import from another release after an upgrade.  Use `RELEASE_PYTHON`."""
     through_link = re.compile(r"(current|CURRENT\}|@current@)/bin/python")

@@ -26,6 +26,7 @@ from flightmode.backups.rules.stanzas import parse_stanza_name
 from flightmode.errors import ArchiveError, ArchiveUnreachable
 from flightmode.model.backups.backup_archive import ArchiveGapCause, StoredFile, WalSegment
 from flightmode.model.backups.stanza import Ancestry, ClusterOrigin, StoredCluster
+from flightmode.path_exists import path_exists
 
 _log = structlog.get_logger("repository.inherited_wal")
 
@@ -51,7 +52,7 @@ class StanzaFinder:
 
     def has_local_data(self) -> bool:
         """Return whether this node has data.  Without data, nothing on it says which stanza is its own."""
-        return (self.data_dir / "global" / "pg_control").exists()
+        return path_exists(self.data_dir / "global" / "pg_control")
 
     def read_local_ancestry(self) -> Ancestry:
         """Return the ancestry of this node's data."""

@@ -18,6 +18,7 @@ from flightmode.config.status_page import StatusPage
 from flightmode.errors import FileMissing, StatusPageNotPushed
 from flightmode.model.monitoring.external_service_probes import InconclusiveProof
 from flightmode.model.monitoring.status_page_push_report import KEY, KEY_ID
+from flightmode.path_exists import path_exists
 from flightmode.shell_template import sh
 
 _log = structlog.get_logger("repository.status_bucket")
@@ -102,14 +103,14 @@ def read_access_key(secrets_dir: Path, read_secret: ReadSecret) -> tuple[str, st
     """
     for name in (KEY_ID, KEY):
         path = secrets_dir / name
-        if not path.exists():
+        if not path_exists(path):
             text = f"{path} is missing: create it with the key of the status page's bucket"
             raise FileMissing(text, hint=sh(t"install -m 600 /dev/null {path}"))
     key_id = read_secret(secrets_dir, KEY_ID)
     key = read_secret(secrets_dir, KEY)
     for value, first_storage_name in ((key_id, settings.KEY_ID), (key, settings.KEY)):
         for name in (first_storage_name, settings.SECOND_FILES[first_storage_name]):
-            if (secrets_dir / name).exists() and read_secret(secrets_dir, name) == value:
+            if path_exists(secrets_dir / name) and read_secret(secrets_dir, name) == value:
                 text = "the status page has the key of the backups: create one for its bucket alone"
                 raise FileMissing(text, hint=sh(t"sensible-editor {secrets_dir / KEY_ID}"))
     return key_id, key

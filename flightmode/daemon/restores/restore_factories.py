@@ -38,6 +38,7 @@ from flightmode.parts.staging.operations.manage_copies import StagingCopyManager
 from flightmode.parts.staging.postgres.build_copy import ReadyStagingCopy, StagingCopyBuilder
 from flightmode.parts.staging.proxy.settings import USERS, build_proxy_settings, pool_users, render_user_list
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile
+from flightmode.path_exists import path_exists
 from flightmode.postgres.restore.scratch_server import ScratchServer
 from flightmode.postgres.system.os_user import look_up_system_user
 from flightmode.postgres.wal.position_and_retention_slot import LocalWal
@@ -164,7 +165,7 @@ def is_operator_machine(cluster_dir: ClusterDir) -> bool:
     if cluster_dir.is_installed:
         return False
     places = {cluster_dir.node_locations(each).data_dir.parent for each in cluster_dir.config.nodes}
-    return not any(each.exists() for each in places)
+    return not any(path_exists(each) for each in places)
 
 
 def local_node_name(cluster_dir: ClusterDir, node: str | None, verb: str) -> str:
@@ -174,7 +175,7 @@ def local_node_name(cluster_dir: ClusterDir, node: str | None, verb: str) -> str
     """
     databases = [n for n, each in cluster_dir.config.nodes.items() if each.kind == "database"]
     name = cluster_dir.require_node(node) if node is not None else cluster_dir.find_own_node()
-    local = [each for each in databases if cluster_dir.node_locations(each).data_dir.parent.exists()]
+    local = [each for each in databases if path_exists(cluster_dir.node_locations(each).data_dir.parent)]
     if name in local:
         return name
     # Real nodes all have the same path. Those of the demo each have their own.

@@ -8,6 +8,7 @@ from typing import Final
 
 from flightmode.model.app.cache import EVICTION, SERVER, SERVER_CONF
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
+from flightmode.path_exists import path_exists
 
 _UNIT: Final = Path("/etc/systemd/system", SERVER)
 _HASH: Final = r"#[0-9a-f]{64}"
@@ -16,7 +17,7 @@ _HASH: Final = r"#[0-9a-f]{64}"
 def digest_fixed_settings(directory: Path) -> str:
     """Return a digest of all that the server only takes when it starts."""
     paths = (directory / SERVER_CONF, directory / EVICTION, _UNIT)
-    text = "\0".join(each.read_text() if each.exists() else "" for each in paths)
+    text = "\0".join(each.read_text() if path_exists(each) else "" for each in paths)
     return hashlib.sha256(re.sub(rf" {_HASH}|(?m:^masterauth .*)", "", text).encode()).hexdigest()
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_private
 from flightmode.process import durable_write
 
@@ -41,7 +42,7 @@ def repair_data_files(directory: Path, program: str) -> Iterator[str]:
 def _read_manifest(directory: Path) -> list[Path]:
     """Return the files that the server would load, in order.  Empty if the manifest is not whole."""
     path = directory / _MANIFEST
-    text = path.read_bytes() if path.exists() else b""
+    text = path.read_bytes() if path_exists(path) else b""
     rows = _ROW.findall(text)
     if _ROW.sub(b"", text) or not any(kind == b"i" for _, kind in rows):
         return []
@@ -65,7 +66,7 @@ def _parse_sequence(path: Path) -> int:
 
 def _is_snapshot_damaged(path: Path, program: str) -> bool:
     """Only the checker's own verdict counts.  A checker that was killed proves nothing."""
-    if not path.exists():
+    if not path_exists(path):
         return True
     checker = program.removesuffix("server") + "check-rdb"
     done = subprocess.run([checker, str(path)], capture_output=True, check=False)
@@ -75,7 +76,7 @@ def _is_snapshot_damaged(path: Path, program: str) -> bool:
 def _cut_logs(directory: Path, logs: Sequence[Path]) -> Iterator[str]:
     for number, log in enumerate(logs):
         end, is_only_tail = _scan_log(log)
-        if log.exists() and end == _size_bytes(log):
+        if path_exists(log) and end == _size_bytes(log):
             continue
         later = logs[number + 1 :]
         if not is_only_tail or any(map(_size_bytes, later)):
@@ -105,7 +106,7 @@ def _copy_damaged_files(directory: Path) -> Path:
 def _scan_log(path: Path) -> tuple[int, bool]:
     """Return the length of the readable part, and whether the rest looks like an unfinished write."""
     if _size_bytes(path) == 0:
-        return 0, path.exists()
+        return 0, path_exists(path)
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as log:
         end, damage = find_readable_end(log)
         return end, log[0] != 0 and _LATER_COMMAND.search(log, damage + 1) is None
@@ -131,7 +132,7 @@ def find_readable_end(log: bytes | mmap.mmap) -> tuple[int, int]:
 
 
 def _size_bytes(path: Path) -> int:
-    return path.stat().st_size if path.exists() else 0
+    return path.stat().st_size if path_exists(path) else 0
 
 
 def _truncate(path: Path, size_bytes: int) -> None:
@@ -143,6 +144,6 @@ def _truncate(path: Path, size_bytes: int) -> None:
 def _clear_place_for_damaged(directory: Path) -> Path:
     """Only the newest damaged files are kept, because PostgreSQL needs the same disk."""
     place = directory.with_suffix(f".{DAMAGED}")
-    if place.exists():
+    if path_exists(place):
         shutil.rmtree(place)
     return place

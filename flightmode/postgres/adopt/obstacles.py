@@ -14,6 +14,7 @@ from flightmode.errors import DataUnreadable, NotAdoptable
 from flightmode.model.postgres.major_upgrade import NEWEST_MAJOR
 from flightmode.model.postgres.postgres_state import DataDirectory
 from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
+from flightmode.path_exists import path_exists
 from flightmode.postgres.adopt import client_lockout_warnings
 from flightmode.postgres.adopt.old_config import (
     OldServerConfig,
@@ -73,7 +74,7 @@ def inspect_for_adoption(
         raise NotAdoptable(text, hint="pg_upgrade --help")
     programs = bin_dir or Path(f"/usr/lib/postgresql/{major}/bin")
     text = run_as_current_user([str(programs / "pg_controldata"), str(data_dir)])
-    signal = (data_dir / SIGNAL).exists() or (data_dir / "recovery.signal").exists()
+    signal = path_exists(data_dir / SIGNAL) or path_exists(data_dir / "recovery.signal")
     data = controldata.parse(text, pg_major=major, standby_signal=signal, unfinished=None)
     reasons = _REASONS if pid is None else _REASONS_OF_RUNNING
     refusals = [each for reason in reasons for each in reason(_AdoptionFacts(data_dir, data))]
@@ -85,7 +86,7 @@ def inspect_for_adoption(
     brings = read_old_config(programs, data_dir, conf)
     _refuse_privileged_archiving(data_dir, brings.archive_command)
     hba_file = (data_dir if conf is None else conf.parent) / "pg_hba.conf"
-    rules, left_out = parse_hba_rules(hba_file.read_text() if hba_file.exists() else "")
+    rules, left_out = parse_hba_rules(hba_file.read_text() if path_exists(hba_file) else "")
     told = [*_list_operator_notes(data_dir, text, brings, left_out), *_list_client_warnings(programs, data_dir, pid)]
     return AdoptableServer(data_dir, data, pid is not None, brings, rules, tuple(told))
 
@@ -109,7 +110,7 @@ def _read_server_pid(data_dir: Path) -> int | None:
         return None
     except OSError, ValueError, IndexError:
         raise DataUnreadable(f"{data_dir}/postmaster.pid can't be read") from None
-    return pid if Path(f"/proc/{pid}").exists() else None
+    return pid if path_exists(Path(f"/proc/{pid}")) else None
 
 
 Reason = Callable[[_AdoptionFacts], Iterator[tuple[str, str]]]
@@ -129,7 +130,7 @@ def _refuse_unclean_shutdown(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
 
 def _refuse_unfinished_data(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     marker = unfinished_marker_path(found.data_dir)
-    if marker.exists():
+    if path_exists(marker):
         yield (f"it has an unfinished {marker.read_text().strip()}", sh(t"cat {marker}"))
 
 
@@ -170,7 +171,7 @@ def _refuse_outside_includes(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
 def _refuse_reserved_settings(found: _AdoptionFacts) -> Iterator[tuple[str, str]]:
     """Refuse reserved settings that ALTER SYSTEM has set, because they would override ours."""
     path = found.data_dir / "postgresql.auto.conf"
-    lines = path.read_text().splitlines() if path.exists() else []
+    lines = path.read_text().splitlines() if path_exists(path) else []
     names = {line.partition("=")[0].strip().lower() for line in lines if "=" in line}
     # We clear the replication settings at each start anyway.
     names -= {"primary_conninfo", "primary_slot_name", "synchronous_standby_names"}

@@ -14,6 +14,7 @@ from typing import Final
 
 from flightmode.errors import NotAdoptable, PostgresCommandFailed
 from flightmode.model.postgres.reserved_parameters import RESERVED_PARAMETERS
+from flightmode.path_exists import path_exists
 from flightmode.postgres.system.environment import ENVIRONMENT, SETTING, parse_environment_file, unquote_value
 from flightmode.postgres.system.run_program import run_as_current_user
 from flightmode.shell_template import sh
@@ -68,7 +69,7 @@ def find_debian_conf(data_dir: Path, programs: Path, major: int, debian: Path = 
             its = _query_setting(programs, "data_directory", conf)
             if os.path.realpath(its) == os.path.realpath(data_dir):
                 return conf
-    if (data_dir / "postgresql.conf").exists():
+    if path_exists(data_dir / "postgresql.conf"):
         return None
     text = f"{data_dir}: it has no postgresql.conf, and no cluster in {debian}/{major} uses it"
     raise NotAdoptable(text, hint=sh(t"ls {data_dir}"))
@@ -85,7 +86,7 @@ def read_old_config(programs: Path, data_dir: Path, conf: Path | None) -> OldSer
     left = sorted(_OF_ONE_MACHINE & parameters.keys() - {"stats_temp_directory"})
     authority = now("ssl_ca_file") if now("ssl") == "on" else ""
     environment = file.with_name(ENVIRONMENT)
-    has = conf is not None and environment.exists()
+    has = conf is not None and path_exists(environment)
     return OldServerConfig(
         {name: value for name, value in parameters.items() if name not in _OF_ONE_MACHINE},
         int(now("port")),
@@ -153,13 +154,13 @@ def _resolve_include(conf: Path, how: str, where: str) -> list[Path]:
     path = conf.parent / where
     if how == "include_dir":
         return sorted(each for each in path.glob("*.conf") if not each.name.startswith("."))
-    return [path] if path.exists() else []
+    return [path] if path_exists(path) else []
 
 
 def find_outside_includes(data_dir: Path) -> list[str]:
     """Return the lines of postgresql.conf that include files outside the data directory."""
     conf, found = data_dir / "postgresql.conf", []
-    for line in conf.read_text(errors="replace").splitlines() if conf.exists() else ():
+    for line in conf.read_text(errors="replace").splitlines() if path_exists(conf) else ():
         setting = SETTING.match(line)
         if setting is not None and setting[1].lower() in ("include", "include_dir"):
             where = os.path.realpath(data_dir / unquote_value(setting[2]))

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from flightmode.path_exists import path_exists
 from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
@@ -36,14 +37,14 @@ class HbaFile:
 
         If not, the agent repeats the reload.
         """
-        if not self.path.exists() or self.path.stat().st_mtime > loaded_wall_s:
+        if not path_exists(self.path) or self.path.stat().st_mtime > loaded_wall_s:
             return False
         return settings.hba_admits_clients(self._read_text())
 
     def are_rules_checked(self) -> bool:
         """Whether PostgreSQL has accepted or rejected the configured rules."""
         # A server that has run since an older release lacks one of our own rules.
-        is_current = not self.path.exists() or settings.READERS in self._read_text()
+        is_current = not path_exists(self.path) or settings.READERS in self._read_text()
         return bool(self.refused) or (is_current and self._read_accepted_rules() == self.config.hba)
 
     def waits(self) -> bool:
@@ -117,10 +118,10 @@ class HbaFile:
         durable_file_operations.write_durably(self.config, self.path, text, mtime_ns)
 
     def _is_open_to_clients(self) -> bool:
-        return self.path.exists() and settings.hba_admits_clients(self._read_text())
+        return path_exists(self.path) and settings.hba_admits_clients(self._read_text())
 
     def _read_accepted_rules(self) -> tuple[str, ...]:
-        return settings.parse_accepted_hba_rules(self._read_text()) if self.path.exists() else self.config.hba
+        return settings.parse_accepted_hba_rules(self._read_text()) if path_exists(self.path) else self.config.hba
 
     def _read_text(self) -> str:
-        return self.path.read_text(errors="replace") if self.path.exists() else ""
+        return self.path.read_text(errors="replace") if path_exists(self.path) else ""

@@ -17,6 +17,7 @@ from typing import Final
 
 import structlog
 
+from flightmode.path_exists import path_exists
 from flightmode.postgres import replication_origin_limit, settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
@@ -52,9 +53,9 @@ class OverrideRemover:
         """
         self.remove_damaged_lines()
         conf, auto = (self._config.data_dir / name for name in _USER_FILES)
-        text = conf.read_text() if conf.exists() else ""
+        text = conf.read_text() if path_exists(conf) else ""
         durable_file_operations.write_durably(self._config, conf, settings.append_include_line(text))
-        text = auto.read_text() if auto.exists() else ""
+        text = auto.read_text() if path_exists(auto) else ""
         # With less room, the server would die in recovery if its WAL mentions the origins of version 0.2.0.
         low = replication_origin_limit.find_too_low_override(text, dict(self._config.parameters), self._config.pg_major)
         names = (*settings.find_managed_settings(text), *low)
@@ -69,7 +70,7 @@ class OverrideRemover:
         """Remove the unreadable lines of a damaged file, with which PostgreSQL would not start."""
         for name in (*_USER_FILES, settings.CONF):
             path = self._config.data_dir / name
-            text = read_damaged_text(path) if path.exists() else ""
+            text = read_damaged_text(path) if path_exists(path) else ""
             if "\0" in text:
                 _log.warning("a file of settings is damaged: dropping its unreadable lines", path=str(path))
                 if name in _USER_FILES:
@@ -85,7 +86,7 @@ class OverrideRemover:
     def find_damaged_copies(self) -> None:
         """Update `damaged_copies`."""
         paths = (self._config.data_dir / f"{name}.damaged" for name in _USER_FILES)
-        self.damaged_copies = tuple(str(each) for each in paths if each.exists())
+        self.damaged_copies = tuple(str(each) for each in paths if path_exists(each))
 
     @property
     def removed_settings(self) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from flightmode.errors import SettingsRefused
+from flightmode.path_exists import path_exists
 from flightmode.postgres import settings
 from flightmode.postgres.conf import validate
 from flightmode.postgres.conf.dry_run import AUTO, logical_slots, needs_logical_level
@@ -120,7 +121,7 @@ class ConfFile:
     def note_server_starting(self) -> None:
         """Note that the server is about to start with this file."""
         log = self.config.log
-        self._log_began = log.stat().st_size if log.exists() else 0
+        self._log_began = log.stat().st_size if path_exists(log) else 0
 
     def note_server_started(self, *, waits: bool) -> None:
         """Record that the server answers, so these parameters work on this machine.
@@ -132,7 +133,7 @@ class ConfFile:
             self._load_failed_start()
         if self._takes and began is not None:
             self._save_last_good(self.config.parameters)
-        elif not waits and not self._last_good_path.exists() and self.path.exists():
+        elif not waits and not path_exists(self._last_good_path) and path_exists(self.path):
             self._save_last_good(self._read_parameters())
 
     def _save_last_good(self, parameters: tuple[tuple[str, str], ...]) -> None:
@@ -141,13 +142,13 @@ class ConfFile:
     def _render_last_good(self, parameters: tuple[tuple[str, str], ...]) -> str:
         """Return the record of a good start: the parameters and a hash of postgresql.auto.conf."""
         altered = self.config.data_dir / AUTO
-        mark = sha256(altered.read_bytes() if altered.exists() else b"").hexdigest()
+        mark = sha256(altered.read_bytes() if path_exists(altered) else b"").hexdigest()
         return _render_with_comment(f"ran together with {mark}", parameters)
 
     def _is_known_good(self) -> bool:
         """Whether the server has run with these parameters and these ALTER SYSTEM settings."""
         wanted = self._render_last_good(self.config.parameters)
-        return self._last_good_path.exists() and self._last_good_path.read_bytes() == wanted.encode()
+        return path_exists(self._last_good_path) and self._last_good_path.read_bytes() == wanted.encode()
 
     def note_server_stopped(self) -> None:
         """Note that the server is down.
@@ -177,7 +178,7 @@ class ConfFile:
     def _load_failed_start(self) -> None:
         """Load a failed start that an earlier agent recorded,
         if the same parameters are configured."""
-        if self._failed is not None or not self._failed_start_path.exists():
+        if self._failed is not None or not path_exists(self._failed_start_path):
             return
         text, before = self._failed_start_path.read_text(errors="replace"), self._read_last_good()
         if before is not None and settings.parse_conf_settings(text) == self.config.parameters:
@@ -190,7 +191,7 @@ class ConfFile:
     def _read_last_good(self) -> tuple[tuple[str, str], ...] | None:
         """Return the parameters of the last good start, or None if there is no record."""
         path = self._last_good_path
-        text = read_damaged_text(path) if path.exists() else ""
+        text = read_damaged_text(path) if path_exists(path) else ""
         return settings.parse_conf_settings(text) if text and "\0" not in text else None
 
     # ---------------------------------------------------------------- writing
@@ -225,7 +226,7 @@ class ConfFile:
         self.last_word.remove_overrides(self.altered)
         durable_file_operations.reset_future_mtime(self.config.data_dir / settings.HBA)
         config = self.config
-        if not self._takes and self.path.exists():
+        if not self._takes and path_exists(self.path):
             before = self._read_last_good() if self._failed == config.parameters else None
             config = replace(config, parameters=before or self._read_parameters())
         config = self._fit_to_machine(config)
@@ -272,4 +273,4 @@ class ConfFile:
         return settings.parse_user_parameters(self._read_text(), self.config.pg_major)
 
     def _read_text(self) -> str:
-        return read_damaged_text(self.path) if self.path.exists() else ""
+        return read_damaged_text(self.path) if path_exists(self.path) else ""

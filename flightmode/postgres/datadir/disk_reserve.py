@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.first_aid.disk_reserve import ReserveState
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
@@ -35,7 +36,7 @@ def reserve_path(data_dir: Path) -> Path:
 
 def measure_data_disk(config: PostgresConfig) -> DataDisk:
     """Raises OSError, and blocks while the disk hangs."""
-    usage = shutil.disk_usage(config.data_dir if config.data_dir.exists() else config.data_dir.parent)
+    usage = shutil.disk_usage(config.data_dir if path_exists(config.data_dir) else config.data_dir.parent)
     try:
         reserve_bytes = reserve_path(config.data_dir).lstat().st_size
     except FileNotFoundError:
@@ -45,7 +46,7 @@ def measure_data_disk(config: PostgresConfig) -> DataDisk:
 
 def resize_reserve(data_dir: Path, size_bytes: int) -> None:
     """Raises OSError.  The content doesn't matter, so nothing is flushed."""
-    if data_dir.exists() and data_dir.stat().st_dev != data_dir.parent.stat().st_dev:
+    if path_exists(data_dir) and data_dir.stat().st_dev != data_dir.parent.stat().st_dev:
         # The file would be on another disk.
         return
     handle = os.open(reserve_path(data_dir), os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
@@ -70,7 +71,7 @@ def read_write_stop(config: PostgresConfig) -> int | None:
 def save_write_stop(config: PostgresConfig, stopped_with_bytes: int | None) -> None:
     """Write the settings, which take effect at the next reload or start.  Raises OSError."""
     text = "" if stopped_with_bytes is None else _STOPPED.format(stopped_with_bytes)
-    if not config.socket_dir.exists():
+    if not path_exists(config.socket_dir):
         # After a boot with a full disk, nothing has tried to start PostgreSQL yet.
         config.socket_dir.mkdir(mode=0o700, exist_ok=True)
         durable_file_operations.chown_to_postgres(config, config.socket_dir)

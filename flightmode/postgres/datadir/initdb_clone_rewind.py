@@ -27,6 +27,7 @@ from flightmode.errors import (
 from flightmode.errors.node_reports import StandbyWasAhead
 from flightmode.model.postgres.old_data import CloneSource, OldDataFate, OldDataJudge, has_room_for_copy
 from flightmode.model.wal.lsn import Lsn
+from flightmode.path_exists import path_exists
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import (
     controldata,
@@ -241,12 +242,12 @@ def _replace_data_dir(config: PostgresConfig, beside: Path, suffix: str = "") ->
     data_dir, kept = config.data_dir, None
     if not durable_file_operations.is_empty(data_dir):
         kept = durable_file_operations.set_data_dir_aside(data_dir, suffix)
-    elif data_dir.exists():
+    elif path_exists(data_dir):
         data_dir.rmdir()
     beside.rename(data_dir)
     durable_file_operations.sync_directory(data_dir.parent)
     marker = durable_file_operations.unfinished_marker_path(data_dir)
-    if kept is not None and marker.exists():
+    if kept is not None and path_exists(marker):
         # The marker belongs to the old directory, so it moves with it.
         marker.rename(durable_file_operations.unfinished_marker_path(kept))
         durable_file_operations.sync_directory(data_dir.parent)

@@ -8,6 +8,7 @@ from typing import Final
 from flightmode.errors import DataUnreadable, PostgresError
 from flightmode.errors.base import ErrorCase
 from flightmode.model.postgres.postgres_state import DataDirectory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.settings import CONF, SIGNAL, PostgresConfig
 from flightmode.postgres.system import build_program_argv
@@ -78,25 +79,25 @@ class DataDirReader:
         data_dir = self._config.data_dir
         if is_empty(data_dir):
             return None
-        if (mark := data_dir / _DAMAGE_MARK).exists():
+        if path_exists(mark := data_dir / _DAMAGE_MARK):
             raise DataUnreadable(f"{mark.read_text(errors='replace')} (see {mark})", case=ErrorCase.DAMAGED)
         try:
             control = os.stat(data_dir / "global" / "pg_control")
         except FileNotFoundError:
-            if (data_dir / CONF).exists():
+            if path_exists(data_dir / CONF):
                 raise DataUnreadable("global/pg_control is missing", case=ErrorCase.DAMAGED) from None
             raise DataUnreadable(f"{data_dir} is not empty and holds no PostgreSQL data") from None
         if control.st_size < _CONTROL_BYTES:
             raise DataUnreadable("global/pg_control is too short", case=ErrorCase.DAMAGED)
         marker = unfinished_marker_path(data_dir)
-        begun = (marker.read_text(errors="replace").strip("\0 \n") or "rewind") if marker.exists() else None
+        begun = (marker.read_text(errors="replace").strip("\0 \n") or "rewind") if path_exists(marker) else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)
-        return _Fingerprint(identity, read_major_version(data_dir), (data_dir / SIGNAL).exists(), begun)
+        return _Fingerprint(identity, read_major_version(data_dir), path_exists(data_dir / SIGNAL), begun)
 
 
 def mark_standby_damaged(config: PostgresConfig, why: str) -> None:
     """Make a stopped standby's data unreadable for this and later agents.  Clones would inherit a primary's mark."""
-    if (config.data_dir / SIGNAL).exists():
+    if path_exists(config.data_dir / SIGNAL):
         write_durably(config, config.data_dir / _DAMAGE_MARK, why)
 
 

@@ -18,6 +18,7 @@ import structlog
 from flightmode.model.backups.backup_archive import expected_segments
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir.backup_label import read_label_start
 from flightmode.postgres.system import durable_file_operations
 
@@ -61,7 +62,7 @@ def restore_saved_segments(data_dir: Path, history: TimelineHistory, segment_byt
     place, count = saved_wal_dir(data_dir), 0
     for kept in sorted(place.iterdir()) if place.is_dir() else ():
         first = _wal_dir(data_dir) / kept.name
-        if not first.exists() and _ends_before_fork(kept.name, history, segment_bytes):
+        if not path_exists(first) and _ends_before_fork(kept.name, history, segment_bytes):
             kept.rename(first)
             count += 1
     if count:
@@ -83,7 +84,7 @@ def first_missing_segment(data_dir: Path, history: TimelineHistory, until: Lsn, 
     first, last = begin // segment_bytes, until // segment_bytes
     for segment in expected_segments(history, first, last + 1, segment_bytes):
         name = segment.file_name(segment_bytes)
-        if not (_wal_dir(data_dir) / name).exists():
+        if not path_exists(_wal_dir(data_dir) / name):
             missing = missing or name
         elif missing is not None:
             return missing

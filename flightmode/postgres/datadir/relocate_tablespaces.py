@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.process.drop_root_file_rights import limit_thread_to_user
@@ -127,7 +128,7 @@ def prepare_clone_dirs(config: PostgresConfig, theirs: Iterable[str]) -> Mapping
 def clean_up_clone_dirs(data_dir: Path) -> None:
     """Remove the record of a clone, and each of its directories that no data directory links to."""
     begun = _clone_record_path(data_dir)
-    if not begun.exists():
+    if not path_exists(begun):
         return
     used = _list_used_dirs(data_dir)
     for place in begun.read_text().splitlines():

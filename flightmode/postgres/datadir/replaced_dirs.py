@@ -13,6 +13,7 @@ import structlog
 from flightmode.model.postgres.old_data import CloneSource
 from flightmode.model.postgres.replaced_dir import ReplacedDir
 from flightmode.model.wal.lsn import Lsn
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir.diverged_wal import expire_diverged_wal
 from flightmode.postgres.datadir.old_data import measure_old_data
 from flightmode.postgres.datadir.relocate_tablespaces import read_tablespace_dirs
@@ -97,7 +98,7 @@ class ReplacedDirUpkeep:
         self._sizes, summary = {name: size for name, size, _ in rows}, _locate_summary(config.data_dir)
         if rows:
             durable_file_operations.write_for_postgres(config, summary, json.dumps(rows))
-        elif summary.exists():
+        elif path_exists(summary):
             durable_file_operations.remove(summary)
         with limit_thread_to_user(config.uid, config.gid, reads_all=True):
             expire_diverged_wal(config.data_dir, wall_s)

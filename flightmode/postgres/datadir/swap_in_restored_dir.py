@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from flightmode.path_exists import path_exists
 from flightmode.postgres.system import durable_file_operations
 
 _HERE: Final = -100
@@ -62,7 +63,7 @@ class DataDirExchange:
         durable_file_operations.cancel_data_dir_swap(self._data_dir)
         with suppress(FileNotFoundError):
             # Without a data directory, the old data may lie inside the restored one.
-            if self._kept.stat().st_ino == self._inode and self._data_dir.exists():
+            if self._kept.stat().st_ino == self._inode and path_exists(self._data_dir):
                 self._kept.rename(self._restored)
 
 

@@ -19,6 +19,7 @@ from typing import Final
 
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
@@ -97,7 +98,7 @@ def add_placeholders(config: PostgresConfig, timelines: Iterable[int]) -> None:
     """
     for timeline in timelines:
         path = _history_path(config.data_dir, timeline)
-        if not path.exists():
+        if not path_exists(path):
             path.touch(0o600)
         durable_file_operations.chown_to_postgres(config, path)
 

@@ -18,6 +18,7 @@ from flightmode.errors import DiskSilent, PostgresError
 from flightmode.model.cluster.failover_readiness_results import CHOSEN_PER_MACHINE, InaccessibleFiles, NodeReadiness
 from flightmode.model.postgres.old_data import has_room_for_copy
 from flightmode.model.postgres_tuning import BUFFERS, FITTED
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir.replaced_dirs import describe_replaced_dirs
 from flightmode.postgres.health import collation_dependent_indexes, reindex_advisories
 from flightmode.postgres.health.file_access import FileAccessScanner
@@ -174,7 +175,7 @@ def _library_exists(library: str, place: LibraryPath) -> bool:
     if place.searches_for_all:
         name = library.removeprefix("$libdir/")
     found = [expanded(name)] if "/" in name else [expanded(each) / name for each in place.path.split(":") if each]
-    return any(each.exists() or each.with_name(f"{each.name}.so").exists() for each in found)
+    return any(path_exists(each) or path_exists(each.with_name(f"{each.name}.so")) for each in found)
 
 
 def setting_digests(config: PostgresConfig, files: Iterable[tuple[str, str]]) -> tuple[str, ...]:

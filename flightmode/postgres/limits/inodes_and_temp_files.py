@@ -10,6 +10,7 @@ from typing import Final
 
 from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements
 from flightmode.model.text.printable import escape_unprintable
+from flightmode.path_exists import path_exists
 
 _OWNER: Final = re.compile(r"pgsql_tmp(\d+)")
 """A temporary file, or the directory of a parallel query, is named after its process."""
@@ -28,7 +29,7 @@ def measure_file_limits(places: Sequence[Path], data_dir: Path | None) -> LimitM
 
 
 def _measure_inodes(places: Sequence[Path]) -> Iterator[LimitGauge]:
-    for mount in dict.fromkeys(_find_mount_point(each) for each in places if each.exists()):
+    for mount in dict.fromkeys(_find_mount_point(each) for each in places if path_exists(each)):
         found, name = os.statvfs(mount), escape_unprintable(str(mount))
         # Btrfs has no fixed number of inodes, and reports 0.
         if found.f_files:
@@ -45,7 +46,7 @@ def _measure_temp_files(spaces: Sequence[Path]) -> Iterator[LimitGauge]:
     """Yield, for each file system, the temporary files against the space that they could take."""
     mounts: dict[Path, Counter[str]] = {}
     for space in spaces:
-        if space.exists():
+        if path_exists(space):
             mounts.setdefault(_find_mount_point(space), Counter()).update(_temp_bytes_by_process(space / "pgsql_tmp"))
     for mount, sizes in mounts.items():
         used, key = sizes.total(), escape_unprintable(str(mount))

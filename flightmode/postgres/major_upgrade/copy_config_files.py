@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.backups.stanza import UPGRADES, StanzaUpgrade
+from flightmode.path_exists import path_exists
 from flightmode.postgres import settings
 from flightmode.postgres.settings import PostgresConfig, ReplicationSettings
 from flightmode.postgres.system import durable_file_operations
@@ -23,14 +24,14 @@ def copy_config_and_user_files(old: PostgresConfig, new: PostgresConfig, upgrade
         if not is_internal and not any(map(path.match, _OF_THE_VERSION)):
             _copy_recursively(old, path, new.data_dir / path.name)
     conf = new.data_dir / settings.CONF
-    if conf.exists():
+    if path_exists(conf):
         # The agent writes this file at each start, but keeps a primary's sync names.
         parameters = settings.parse_user_parameters(conf.read_text(), old.pg_major)
         final = replace(new, data_dir=old.data_dir, parameters=parameters)
         text = settings.render_conf(final, ReplicationSettings(None, ()), settings.SLOT_KEEP_LEAST_MB)
         durable_file_operations.write_durably(new, conf, text)
     listed = new.data_dir / UPGRADES
-    before = json.loads(listed.read_text()) if listed.exists() else []
+    before = json.loads(listed.read_text()) if path_exists(listed) else []
     durable_file_operations.write_durably(new, listed, json.dumps([*before, asdict(upgraded)], indent=1) + "\n")
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final, LiteralString
 
 from flightmode.errors import PostgresCommandFailed
+from flightmode.path_exists import path_exists
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import swap_in_restored_dir
 from flightmode.postgres.major_upgrade import find_untrusted_code as untrusted_code
@@ -132,7 +133,7 @@ async def gather_upgrade_facts(old: PostgresConfig, new: PostgresConfig) -> Majo
         column_type=tuple(columns),
         search_constraint=tuple(constraints),
         marked_index=tuple(await list_marked_indexes(old)),
-        extension=tuple(x for x in sorted(extensions) if not (share / "extension" / f"{x}.control").exists()),
+        extension=tuple(x for x in sorted(extensions) if not path_exists(share / "extension" / f"{x}.control")),
         library=tuple(x for x in sorted(libraries) if not _has_library(lib, x)),
         setting=await _find_rejected_settings(new),
         **found,

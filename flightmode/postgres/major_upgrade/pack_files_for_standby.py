@@ -18,6 +18,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Final
 
 from flightmode.errors import StandbyDiffers, UpgradeFailed
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir.initdb_clone_rewind import connect_to_peer
 from flightmode.postgres.settings import REWIND, PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows
@@ -59,7 +60,7 @@ def pack_standby_files(config: PostgresConfig, new: Path, control: dict[str, str
         old = config.data_dir / inside
         if relation is None or not old.is_file() or not old.samefile(path):
             sent.append(path)
-        elif not path.with_name(f"{relation[1]}_init").exists():
+        elif not path_exists(path.with_name(f"{relation[1]}_init")):
             # A standby has no rows of an unlogged table.  Its promotion makes an empty one.
             linked[str(inside.parent)].add(relation[1])
     manifest = StandbyManifest(control, {name: sorted(found) for name, found in linked.items()})

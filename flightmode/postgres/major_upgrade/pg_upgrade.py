@@ -15,6 +15,7 @@ import psutil
 
 from flightmode.errors import PostgresCommandFailed, UpgradeFailed
 from flightmode.model.text.plural import join_first_names
+from flightmode.path_exists import path_exists
 from flightmode.postgres import settings
 from flightmode.postgres.datadir import controldata, syncfs
 from flightmode.postgres.major_upgrade.workspace import MajorUpgradeNotes, UpgradeWorkspace
@@ -154,7 +155,7 @@ class PgUpgrade:
     def _read_failure_output(self) -> str:
         """Return pg_upgrade's last words, and the end of the file that they refer to."""
         log = self._space.home / "pg_upgrade.log"
-        lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+        lines = log.read_text(errors="replace").splitlines() if path_exists(log) else []
         passed = (at for at, line in enumerate(lines) if line.rstrip().endswith(" ok"))
         said = " ".join(lines[max(passed, default=-1) + 1 :])
         output = self._new.data_dir / "pg_upgrade_output.d"

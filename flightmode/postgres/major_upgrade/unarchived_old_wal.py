@@ -8,6 +8,7 @@ from typing import Final
 from flightmode.model.backups.stanza import StanzaUpgrade
 from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
 from flightmode.model.wal.timeline import TimelineHistory, history_file_name, parse_history_file
+from flightmode.path_exists import path_exists
 from flightmode.postgres.major_upgrade.workspace import UpgradeWorkspace, find_data_dir_major, old_wal_dir
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
@@ -34,7 +35,7 @@ class OldWal:
         """Whether the data is upgraded, but nothing on this node shows the swap in etcd yet."""
         beside = UpgradeWorkspace(self._config).beside
         old, own = find_data_dir_major(beside), find_data_dir_major(self._config.data_dir)
-        return old is not None and old < (own or 0) and (beside / "pg_wal").exists()
+        return old is not None and old < (own or 0) and path_exists(beside / "pg_wal")
 
     def read_history(self, timeline: int) -> TimelineHistory:
         if timeline == 1:
@@ -58,5 +59,5 @@ class OldWal:
 
     def remove(self) -> None:
         """Delete it.  After an interruption, the rest is found again."""
-        if self.path.exists():
+        if path_exists(self.path):
             shutil.rmtree(self.path)

@@ -10,6 +10,7 @@ from flightmode.errors import StandbyDiffers, UpgradeBlocked, UpgradeFailed
 from flightmode.model.backups.stanza import StanzaUpgrade
 from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeObstacle, UpgradeStage
 from flightmode.model.wal.lsn import Lsn
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir import preserve_wal_across_rewind, swap_in_restored_dir
 from flightmode.postgres.datadir.offline_state import read_major_version
 from flightmode.postgres.health.reindex_advisories import record_outdated_indexes
@@ -238,11 +239,11 @@ class LocalMajorUpgrade:
 
     def _set_data_dir_aside(self, notes: MajorUpgradeNotes) -> None:
         """Leave no data directory.  Whatever a server has used is kept for its WAL (I10)."""
-        if self._data_dir.exists():
+        if path_exists(self._data_dir):
             kept = durable_file_operations.set_aside_path(self._data_dir)
             is_new = find_data_dir_major(self._data_dir) == notes.progress.new_major
             self._data_dir.rename(kept.with_name(f"{kept.name}-upgraded") if is_new else kept)
-        if notes.progress.stage is UpgradeStage.SWITCHED and self._space.beside.exists():
+        if notes.progress.stage is UpgradeStage.SWITCHED and path_exists(self._space.beside):
             self._space.beside.rename(durable_file_operations.set_aside_path(self._data_dir))
         durable_file_operations.sync_directory(self._data_dir.parent)
 
@@ -270,12 +271,12 @@ class LocalMajorUpgrade:
         await run_in_thread(self._space.remove)
 
     def _is_wal_handed_over(self) -> bool:
-        return self._space.beside.exists() and not (self._space.beside / "pg_wal").exists()
+        return path_exists(self._space.beside) and not path_exists(self._space.beside / "pg_wal")
 
     def _hand_over_wal(self) -> None:
         """Leave the old WAL to the steward, which archives and then deletes it."""
         wal = self._space.beside / "pg_wal"
-        if wal.exists():
+        if path_exists(wal):
             wal.rename(old_wal_dir(self._data_dir))
             durable_file_operations.sync_directory(self._data_dir.parent)
 

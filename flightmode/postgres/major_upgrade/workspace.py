@@ -11,6 +11,7 @@ from typing import Any
 
 from flightmode.errors import DataUnreadable
 from flightmode.model.postgres.upgrade_disk_state import UpgradeDiskState, UpgradeStage
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
@@ -82,9 +83,9 @@ class UpgradeWorkspace:
 
     def remove(self) -> None:
         """Delete everything.  A rename comes first, so that no notes outlive their directory."""
-        if self._rubbish.exists():
+        if path_exists(self._rubbish):
             shutil.rmtree(self._rubbish)
-        if self.home.exists():
+        if path_exists(self.home):
             self.home.rename(self._rubbish)
             durable_file_operations.sync_directory(self.home.parent)
             shutil.rmtree(self._rubbish)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PostgresCommandFailed
+from flightmode.path_exists import path_exists
 from flightmode.postgres.proxy_library.build import compile_library, compute_build_id, has_current_library
 from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_cache_dir
 from flightmode.postgres.proxy_library.failure import LibraryBuildFailed
@@ -48,7 +49,7 @@ def _find_or_make_copy(bin_dir: Path, flags: Sequence[str], cache: Path | None) 
         unfinished = home / "unfinished"
         for original in (*programs, postgres.library):
             copy = home / original.relative_to(prefix)
-            if copy.exists():
+            if path_exists(copy):
                 continue
             if original == postgres.library:
                 compile_library(postgres, unfinished, cache, flags)
@@ -80,7 +81,7 @@ def _link_tree(original: Path, copy: Path, left_out: Collection[Path]) -> None:
     copy.mkdir(mode=0o755, exist_ok=True)
     copy.chmod(0o755)
     own = {path.relative_to(original).parts[0] for path in left_out if original in path.parents}
-    present = set(os.listdir(original)) if original.exists() else set()
+    present = set(os.listdir(original)) if path_exists(original) else set()
     for name in present - own - set(os.listdir(copy)):
         (copy / name).symlink_to(original / name)
     for name in own:

@@ -27,6 +27,7 @@ from flightmode.errors import (
 from flightmode.model.backups.backup_archive import UNSTORED, RecoveryOutcome, RecoveryTarget, WalCommit
 from flightmode.model.postgres.old_data import RESTORE_LEAST_FREE, restore_room_bytes
 from flightmode.model.wal.lsn import NOWHERE
+from flightmode.path_exists import path_exists
 from flightmode.postgres import replication_origin_limit
 from flightmode.postgres.datadir import preserve_wal_across_rewind, relocate_tablespaces
 from flightmode.postgres.datadir.offline_state import read_major_version
@@ -141,7 +142,8 @@ class ScratchServer:
 
         pgBackRest writes pg_control last, and PostgreSQL deletes recovery.signal at the end of the recovery.
         """
-        return (self.data_dir / "global" / "pg_control").exists() and not (self.data_dir / "recovery.signal").exists()
+        has_control_file = path_exists(self.data_dir / "global" / "pg_control")
+        return has_control_file and not path_exists(self.data_dir / "recovery.signal")
 
     def check_free_space(self, needed: int) -> None:
         """Raise NoRoomForCopy if a database of that size and its WAL don't fit on the disk."""
@@ -152,7 +154,7 @@ class ScratchServer:
             raise self._build_space_error(f"{text} at {self.room.parent}")
 
     def _build_space_error(self, text: str) -> NoRoomForCopy:
-        if self._kept_room is None or not self._kept_room.exists():
+        if self._kept_room is None or not path_exists(self._kept_room):
             return NoRoomForCopy(text)
         text = f"{text}. The copy from an earlier restore is still in {self._kept_room}: delete it to make space"
         return NoRoomForCopy(text, hint="flightmode restore --remove")
@@ -287,7 +289,7 @@ class ScratchServer:
             "max_logical_replication_workers": "0",
         }
         paths = (data_dir / each for each in ("postgresql.conf", CONF, "postgresql.auto.conf"))
-        texts = [path.read_text(errors="replace") for path in paths if path.exists()]
+        texts = [path.read_text(errors="replace") for path in paths if path_exists(path)]
         settings |= replication_origin_limit.origin_limit_for_restore(texts, dict(config.parameters), config.pg_major)
         return {**settings, **replay.READABLE_LOG}
 
@@ -419,7 +421,7 @@ class ScratchServer:
         durable_file_operations.write_durably(self._config, path, path.read_text().partition(_SINCE_RESTORE)[0])
 
     def _rename_to_data_dir(self) -> None:
-        if self._own.data_dir.exists():
+        if path_exists(self._own.data_dir):
             self._own.data_dir.rmdir()
         # The marker is left over from a data directory that somebody has removed.
         durable_file_operations.remove(durable_file_operations.unfinished_marker_path(self._own.data_dir))

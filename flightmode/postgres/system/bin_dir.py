@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 from flightmode.errors import ConfigInvalid, PostgresCommandFailed
+from flightmode.path_exists import path_exists
 from flightmode.postgres.system.run_program import run_as_current_user
 
 _VERSION = re.compile(r"\(PostgreSQL\) (\d+)")
@@ -37,7 +38,7 @@ def find_bin_dir(configured: Path | None, major: int) -> Path:
 
 
 def _find_bin_dir_problem(bin_dir: Path, major: int) -> str | None:
-    missing = [name for name in _NEEDED if not (bin_dir / name).exists()]
+    missing = [name for name in _NEEDED if not path_exists(bin_dir / name)]
     if missing:
         return f"there is no PostgreSQL {major} in {bin_dir}: missing {', '.join(missing)}"
     try:

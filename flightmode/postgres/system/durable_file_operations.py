@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from flightmode.errors import DataDirModeUnsafe
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.process import durable_write
 from flightmode.process.symlink_safe_path import GuardedPath
@@ -35,18 +36,18 @@ def write_durably(config: PostgresConfig, path: Path, text: str, mtime_ns: int |
 
     With `mtime_ns`, the new file has that time from the first moment in which a reader can see it.
     """
-    if path.exists() and path.read_bytes() == text.encode():
+    if path_exists(path) and path.read_bytes() == text.encode():
         return
     durable_write.make_directory(path.parent)
     spare = config.data_dir / _SPARE
     try:
         write_for_postgres(config, path, text, mtime_ns)
     except OSError as failure:
-        if failure.errno != errno.ENOSPC or path.parent != spare.parent or not spare.exists():
+        if failure.errno != errno.ENOSPC or path.parent != spare.parent or not path_exists(spare):
             raise
         spare.unlink()
         write_for_postgres(config, path, text, mtime_ns)
-    if path.parent == config.data_dir and not spare.exists():
+    if path.parent == config.data_dir and not path_exists(spare):
         with suppress(OSError):
             # The spare file can't be recreated while the disk is full.
             write_for_postgres(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
@@ -68,7 +69,7 @@ def reset_future_mtime(path: Path) -> None:
 
     Otherwise every reload would seem to be older than the file.
     """
-    if path.exists() and path.stat().st_mtime > time.time():
+    if path_exists(path) and path.stat().st_mtime > time.time():
         os.utime(path)
 
 
@@ -102,7 +103,7 @@ def check_owner_and_mode(config: PostgresConfig, data_dir: Path) -> None:
 
 def create_empty_directory(config: PostgresConfig, path: Path) -> None:
     """Create an empty directory for PostgreSQL's user.  Deletes what an unfinished attempt left."""
-    shutil.rmtree(path, ignore_errors=False) if path.exists() else None
+    shutil.rmtree(path, ignore_errors=False) if path_exists(path) else None
     path.mkdir(mode=0o700, parents=True)
     chown_to_postgres(config, path)
 
@@ -156,4 +157,4 @@ def unfinished_marker_path(data_dir: Path) -> Path:
 
 def is_empty(path: Path) -> bool:
     """Whether the directory is missing or empty."""
-    return not path.exists() or next(path.iterdir(), None) is None
+    return not path_exists(path) or next(path.iterdir(), None) is None

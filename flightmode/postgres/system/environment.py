@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from flightmode.model.text.text_file import decode_text_file
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 
 ENVIRONMENT: Final = "environment"
@@ -22,7 +23,7 @@ def server_environment(config: PostgresConfig) -> tuple[tuple[str, str], ...]:
     """Return the environment of this node's server."""
     own = {"PATH": os.environ.get("PATH", "/usr/bin:/bin")}
     path = config.secrets_dir / ENVIRONMENT
-    theirs = parse_environment_file(decode_text_file(path.read_bytes())) if path.exists() else {}
+    theirs = parse_environment_file(decode_text_file(path.read_bytes())) if path_exists(path) else {}
     # Pin the locale: a database must be read with the sort order that it was written with.
     return tuple({**own, **theirs, "LC_ALL": "C.UTF-8"}.items())
 

@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.errors import DataUnreadable, DiskSilent
 from flightmode.errors.base import ErrorCase
 from flightmode.model.postgres.server_failure import FailureStage, ServerFailure
+from flightmode.path_exists import path_exists
 from flightmode.postgres.system.nonblocking_reads import NonblockingReader
 
 _LAST_BYTES: Final = 64 << 10
@@ -82,7 +83,7 @@ class FailureLogReader:
 
     def skip_to_end(self) -> None:
         """Forget all that was logged so far, because it is about another start, or other data.  It blocks."""
-        self._since_bytes = self._log.stat().st_size if self._log.exists() else 0
+        self._since_bytes = self._log.stat().st_size if path_exists(self._log) else 0
         self._exit = None
         self._missing_wal = None
 

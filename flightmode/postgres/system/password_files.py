@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from flightmode.model.text.text_file import decode_text_file
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 
@@ -28,7 +29,7 @@ def write_pgpass(config: PostgresConfig) -> bool:
     If so, a primary must update its roles.
     """
     path, text = config.passfile, render_pgpass(config)
-    before = path.read_text(errors="replace") if path.exists() else text
+    before = path.read_text(errors="replace") if path_exists(path) else text
     durable_file_operations.write_durably(config, path, text)
     return text != before
 

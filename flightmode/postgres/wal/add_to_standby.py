@@ -15,6 +15,7 @@ from flightmode.model.backups.backup_archive import WalSegment, expected_segment
 from flightmode.model.backups.witness_wal import FetchedWal, StandbyWal
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, history_file_name, render_history_file
+from flightmode.path_exists import path_exists
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata, timeline_history
 from flightmode.postgres.settings import PostgresConfig
@@ -167,7 +168,7 @@ def install_segment(config: PostgresConfig, place: Path, segment: WalSegment, si
     if fetched.stat().st_size != size:
         raise PostgresError(f"{fetched.name} is not a whole segment")
     with fetched.open("r+b") as file:
-        if end < segment.end_lsn(size) and own.exists():
+        if end < segment.end_lsn(size) and path_exists(own):
             with own.open("rb") as kept:
                 kept.seek(file.seek(end - segment.start_lsn(size)))
                 while piece := kept.read(_PIECE):

@@ -23,6 +23,7 @@ import structlog
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.backups.backup_archive import StoredFile, WalSegment
 from flightmode.model.wal.lsn import WAL_PAGE_BYTES, Lsn
+from flightmode.path_exists import path_exists
 from flightmode.polling import Poll
 from flightmode.postgres.datadir import controldata
 from flightmode.postgres.datadir import preserve_wal_across_rewind as segments
@@ -223,7 +224,7 @@ def _page_lsn(page: bytes) -> int:
 def _is_segment_written(wal: Path, segment: WalSegment, size: int) -> bool:
     """Whether the segment file holds its own WAL, and is not a recycled file."""
     path = wal / segment.file_name(size)
-    if not path.exists():
+    if not path_exists(path):
         return False
     with path.open("rb") as file:
         return _page_lsn(file.read(_HEADER.size)) == segment.number * size

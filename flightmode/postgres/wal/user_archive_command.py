@@ -15,6 +15,7 @@ from typing import Final
 from flightmode.model.backups.backup_archive import expected_segments
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir import timeline_history as history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch_rows, local_connection
@@ -101,7 +102,7 @@ class UserArchive:
 
     def _has_leader_mark(self, term: int) -> bool:
         mark = self._archive_status_dir / _MARK
-        return mark.exists() and mark.read_text() == self._leader_mark_text(term)
+        return path_exists(mark) and mark.read_text() == self._leader_mark_text(term)
 
     def _leader_mark_text(self, term: int) -> str:
         return f"{self._config.name} led term {term}"
@@ -130,11 +131,11 @@ class UserArchive:
         lost = []
         for name in names:
             done, ready = (self._archive_status_dir / f"{name}.{state}" for state in ("done", "ready"))
-            if ready.exists():
+            if path_exists(ready):
                 continue
-            if not (self._archive_status_dir.parent / name).exists():
+            if not path_exists(self._archive_status_dir.parent / name):
                 lost.append(name)
-            elif done.exists():
+            elif path_exists(done):
                 done.rename(ready)
             else:
                 durable_file_operations.write_durably(self._config, ready, "")

@@ -12,6 +12,7 @@ from flightmode import process
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.backups.backup_archive import AT_ONCE, WalSegment
 from flightmode.model.wal.lsn import Lsn
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.wal_record import WalRecord, read_wal_record
@@ -67,7 +68,7 @@ def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -
     except FileNotFoundError:
         return False
     # PostgreSQL renames a file before it writes it again.
-    if not has_segment_begun(into, begin) or not source.exists():
+    if not has_segment_begun(into, begin) or not path_exists(source):
         into.unlink()
         return False
     durable_file_operations.chown_to_postgres(config, into)

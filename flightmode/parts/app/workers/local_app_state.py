@@ -16,6 +16,7 @@ from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_report import AppReport, LocalFiles, StallState
 from flightmode.parts.app.rules.hung_web_server import TOLD_S
 from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 
 _UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:/|$)", re.M)
@@ -38,7 +39,7 @@ class AppWatcher:
     def read_report(self) -> AppReport | None:
         """Look once.  Returns None on a machine without an application."""
         try:
-            return self._build_report() if self._resolve_path(app_paths.DIRECTORY).exists() else None
+            return self._build_report() if path_exists(self._resolve_path(app_paths.DIRECTORY)) else None
         except OSError as failure:
             return AppReport(problem=str(failure)[:200])
 
@@ -66,7 +67,7 @@ class AppWatcher:
         oldest, now_s, found = self._find_oldest_processes(), self.read_uptime_s(), []
         running = {name for name, (_, state) in oldest.items() if state != b"T"}
         self.web_process = oldest[_WEB][0] if _WEB in oldest else None
-        is_held = self._resolve_path(app_paths.BOOT_HOLD).exists()
+        is_held = path_exists(self._resolve_path(app_paths.BOOT_HOLD))
         stalls = self._read_stalls(now_s)
         for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
             name = unit.stem.removeprefix("flightmode-worker-")

@@ -18,6 +18,7 @@ from flightmode.parts.app.rules.stalled_worker import Remedy, StallHistory, Work
 from flightmode.parts.app.workers.queue_survey import survey_workers
 from flightmode.parts.app.workers.worker_processes import WorkerProgram, find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
+from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 from flightmode.store import codec
 
@@ -62,5 +63,5 @@ def _look_at_workers(cache_url: str, programs: list[WorkerProgram]) -> dict[str,
 
 
 def _read_history(path: Path) -> StallHistory:
-    history = codec.load_if_readable(StallHistory, path.read_bytes()) if path.exists() else None
+    history = codec.load_if_readable(StallHistory, path.read_bytes()) if path_exists(path) else None
     return history or StallHistory()

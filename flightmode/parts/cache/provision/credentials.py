@@ -22,6 +22,7 @@ from flightmode.model.app.cache import (
     WATCHER_SECRET,
 )
 from flightmode.model.cluster.member import NodeKind
+from flightmode.path_exists import path_exists
 from flightmode.pki import CertificateAuthority, app_certificates, create_missing_secrets, read_secret
 from flightmode.pki.passwords import BOTH
 from flightmode.pki.private_files import APPS, read_private_text
@@ -45,7 +46,7 @@ def derive_password(secret: str, account: str) -> str:
 def list_accepted_secrets(home: Path) -> list[str]:
     """Return the values whose passwords the servers accept.  During a renewal there are more."""
     current, path = read_secret(home / "secrets", SECRET), home / "secrets" / (SECRET + BOTH)
-    several = read_private_text(path).split() if path.exists() else []
+    several = read_private_text(path).split() if path_exists(path) else []
     return several if current in several else [current]
 
 
@@ -104,8 +105,8 @@ def read_cache_credentials(config: Config, home: Path, machine: str) -> dict[str
     if machine not in cache_machines(config):
         return {}
     tls, node = cache_tls_dir(home, machine), config.nodes.get(machine)
-    if not (tls / "client.crt").exists():
-        if not (home / "ca" / "ca.key").exists():
+    if not path_exists(tls / "client.crt"):
+        if not path_exists(home / "ca" / "ca.key"):
             raise BundleMissing(f"{tls} has no certificate, and issuing one needs {home}/ca")
         _issue_certificate(home, machine)
     accounts = [WATCHER] if node is None else [WATCHER, STEERER]
@@ -129,6 +130,6 @@ def cache_secrets(config: Config, home: Path, kind: NodeKind) -> dict[str, bytes
     found = {WATCHER_SECRET: account_password(home, WATCHER)}
     if kind is NodeKind.DATABASE:
         found[SECRET] = read_secret(home / "secrets", SECRET)
-        if (both := home / "secrets" / (SECRET + BOTH)).exists():
+        if path_exists(both := home / "secrets" / (SECRET + BOTH)):
             found[both.name] = read_private_text(both)
     return {f"secrets/{name}": f"{text}\n".encode() for name, text in found.items()}

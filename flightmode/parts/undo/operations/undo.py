@@ -28,6 +28,7 @@ from flightmode.parts.undo.repair.transaction_diff import (
     diff_with_before_state,
     export_after_state,
 )
+from flightmode.path_exists import path_exists
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.table_restore_outcome import TableRestoreOutcome, UnrestoredObject
 from flightmode.postgres.restore.tables import TableRestorePlan
@@ -290,4 +291,4 @@ def _delete_empty_csv_files(kept: Path) -> bool:
     with suppress(OSError):
         # This fails if the directory has files, or is gone.
         kept.rmdir()
-    return kept.exists()
+    return path_exists(kept)

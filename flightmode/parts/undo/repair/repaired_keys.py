@@ -11,6 +11,7 @@ from pathlib import Path
 
 from flightmode.model.wal.wal_transaction_summary import TransactionId
 from flightmode.parts.undo.repair.row_images import ORIGINS, REPAIRED
+from flightmode.path_exists import path_exists
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import durable_file_operations
 from flightmode.postgres.wal.position_and_retention_slot import WalWritePosition
@@ -42,7 +43,7 @@ class RepairedKeys:
         # The mistake may itself be an undo.  Its rows then need the repair again.
         for each in self.home.glob(f"*.{mistake}"):
             shutil.rmtree(each)
-        if not self.home.exists():
+        if not path_exists(self.home):
             durable_file_operations.create_empty_directory(self.config, self.home)
         durable_file_operations.create_empty_directory(self.config, directory := self.home / f"{mistake}.{undo}")
         for each in (*room.glob(f"*.{REPAIRED}"), *room.glob(f"*.{ORIGINS}")):

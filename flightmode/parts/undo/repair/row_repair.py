@@ -18,6 +18,7 @@ from flightmode.parts.undo.repair.connect import UndoDatabase
 from flightmode.parts.undo.repair.repair_sql import ORPHANS, UndoTablePart
 from flightmode.parts.undo.repair.row_images import ORIGINS, REPAIRED, RowImages
 from flightmode.parts.undo.repair.table_structure import ForeignKey, TableStructure, UndoRelation
+from flightmode.path_exists import path_exists
 from flightmode.postgres.restore.choose_executing_role import StatementRights
 from flightmode.postgres.restore.large_objects import LargeObjects, create_large_objects
 from flightmode.postgres.restore.not_valid_constraints import hide_not_valid_constraints
@@ -199,7 +200,7 @@ class RowRepair:
             if key is not None and key not in now.keys:
                 raise UndoRefused(f"the key of {table.label} has changed since")
             name = f"{each.images.table.oid}.{REPAIRED}"
-            earlier = [one / name for one in self.earlier if (one / name).exists()]
+            earlier = [one / name for one in self.earlier if path_exists(one / name)]
             known = dict(each.shape.triggers)
             hooks = [UserTrigger(name, after, name not in known) for name, after in now.triggers]
             origins = [path for undo in self.undos_since for path in undo.glob(f"{table.oid}.{ORIGINS}")]
