@@ -9,6 +9,7 @@ import pytest
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.demo.lab.run_commands import run
 from flightmode.errors import UpgradeBlocked, UpgradeFailed
+from flightmode.postgres.major_upgrade.rebuild_text_search_indexes import mark_for_rebuild
 from tests.integration.backups_setup import backed_up, by_superuser, restored, use_newest_pgbackrest
 from tests.integration.import_bed import Managed, managed
 from tests.integration.import_setup import Bed, bed
@@ -118,3 +119,14 @@ async def test_the_rehearsal_refuses_what_19_has_removed(script: str, words: str
         await ams.sql(script)
         with pytest.raises((UpgradeBlocked, UpgradeFailed), match=words):
             await rehearse(ams, 19, [])
+
+
+async def test_an_index_on_the_sound_of_a_name_is_rebuilt() -> None:
+    async with Machine("19") as machine:
+        ams = await machine.primary()
+        await ams.sql("CREATE EXTENSION fuzzystrmatch")
+        await ams.sql("CREATE TABLE people (name text)")
+        await ams.sql("CREATE INDEX sounds ON people (dmetaphone(name))")
+        await ams.sql("CREATE INDEX distances ON people (levenshtein(name, 'Jo'))")
+        await mark_for_rebuild(ams.config)
+        assert await ams.sql("SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid") == [("sounds",)]

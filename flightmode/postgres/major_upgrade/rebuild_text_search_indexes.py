@@ -29,7 +29,8 @@ WITH suspect AS (
             AND (datlocprovider <> 'c' OR pg_encoding_to_char(encoding) <> 'UTF8'))
     ) OR coalesce(searches, false) AS searches, coalesce(may_search, false) AS may_search
   FROM pg_index AS i JOIN pg_class AS c ON c.oid = indexrelid, LATERAL (
-    SELECT bool_or(probin ~ '(pg_trgm|unaccent)$' OR proname ~ '^ts_|to_ts(vector|query)$')
+    SELECT bool_or(probin ~ '(pg_trgm|unaccent)$' OR proname ~ '^ts_|to_ts(vector|query)$'
+        OR probin ~ 'fuzzystrmatch$' AND proname ~ 'soundex|metaphone|difference' AND $major >= 19)
         AS searches,
       bool_or(p.oid >= 16384 AND lanname <> 'internal' AND probin IS NULL
         OR prosrc ~ 'unaccent'

@@ -124,7 +124,9 @@ _NOTES: Final = (
         "SELECT setting FROM pg_settings WHERE name = 'max_locks_per_transaction' AND source = 'configuration file'",
         is_shared=True,
     ),
-    _build_removed_name_check(19, "escape_string_warning, standard_conforming_strings, sync_error_count, BufferPin"),
+    _build_removed_name_check(
+        19, "escape_string_warning, standard_conforming_strings, sync_error_count, io_workers, BufferPin, BufferContent"
+    ),
 )
 _COLUMNS: Final = f"""
 SELECT {_HERE} attrelid::regclass || '.' || quote_ident(attname)
