@@ -28,6 +28,7 @@ from flightmode.model.monitoring.status import Status
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.hooks import AlertSource, drop_planned_trouble
 from flightmode.steward.website_probe import FAILURES, describe_request_error
+from flightmode.trusted_authorities import load_trusted_authorities
 
 _log = structlog.get_logger("steward.heartbeat")
 
@@ -177,7 +178,8 @@ class OutsideHeartbeat:
                     return ""
                 url = (url / "fail").with_query(url.query)
             timeout = aiohttp.ClientTimeout(total=_TIMEOUT_S)
-            async with aiohttp.ClientSession(timeout=timeout) as session, session.get(url) as reply:
+            tls = load_trusted_authorities()
+            async with aiohttp.ClientSession(timeout=timeout) as session, session.get(url, ssl=tls) as reply:
                 return await self._check_reply(url, reply)
         except FAILURES as failure:
             return describe_request_error(failure, _TIMEOUT_S)

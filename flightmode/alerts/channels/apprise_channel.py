@@ -22,6 +22,7 @@ from flightmode.alerts.channels.port import Notification
 from flightmode.errors import NotDelivered
 from flightmode.process import run_program
 from flightmode.process.python_module import module_argv
+from flightmode.trusted_authorities import accept_private_authorities
 
 _CHILD_MODULE: Final = "flightmode.alerts.channels.apprise_child"
 _CHILD_TIMEOUT_S: Final = 45.0
@@ -141,7 +142,7 @@ def probe_smtp_server(url: str) -> None:
     parts = urlsplit(url)
     host = parts.hostname or ""
     port = parts.port or 0
-    tls = ssl.create_default_context()
+    tls = accept_private_authorities(ssl.create_default_context())
     if parts.query == "verify=no":
         tls.check_hostname = False
         tls.verify_mode = ssl.CERT_NONE

@@ -8,11 +8,13 @@ It reads a JSON object with the `address` from standard input.  The argument sel
 """
 
 import json
+import ssl
 import sys
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from flightmode.signals import reset_signals
+from flightmode.trusted_authorities import accept_private_authorities
 
 _EXIT_NOT_ACCEPTED: Final = 1
 _EXIT_UNKNOWN_ADDRESS: Final = 2
@@ -40,6 +42,9 @@ def main() -> int:
     if arguments == ["server"]:
         print(find_server_url(notifier[0]))
         return 0
+    # Apprise makes its own context for mail, and has no setting for this.
+    create_context = ssl.create_default_context
+    ssl.create_default_context = lambda *given, **named: accept_private_authorities(create_context(*given, **named))
     is_accepted = notifier.notify(title=request["title"], body=request["body"])
     return 0 if is_accepted else _EXIT_NOT_ACCEPTED
 

@@ -25,6 +25,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from flightmode.errors import NotDelivered
+from flightmode.trusted_authorities import load_trusted_authorities
 
 REQUEST_TIMEOUT_S: Final = 10.0
 _FAMILY_CONNECT_TIMEOUT_S: Final = 2.5
@@ -113,7 +114,7 @@ class ProviderHttpClient:
             self._sessions[family] = aiohttp.ClientSession(
                 headers=self._headers,
                 timeout=aiohttp.ClientTimeout(connect=connect_timeout_s),
-                connector=aiohttp.TCPConnector(family=family),
+                connector=aiohttp.TCPConnector(family=family, ssl=load_trusted_authorities()),
             )
         async with self._sessions[family].request(method, self._base_url + path, **options) as response:
             return ProviderReply(response.status, await _read_body(response), response.headers.get("Retry-After"))

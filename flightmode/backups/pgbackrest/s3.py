@@ -105,8 +105,7 @@ def send_request(
     """
     ca_file = bucket.place.ca_file
     try:
-        # Accept the same private CAs as pgBackRest.
-        tls_context = load_trusted_authorities(ca_file, is_lenient=True)
+        tls_context = load_trusted_authorities(ca_file)
     except OSError as failure:
         return S3Response(0, failure=f"the `ca_file` {ca_file} can't be loaded: {failure.strerror}")
 

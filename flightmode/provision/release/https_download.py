@@ -9,6 +9,7 @@ from urllib.parse import quote, urljoin, urlsplit
 import certifi
 
 from flightmode.provision.release.wheel_format import MAX_BYTES
+from flightmode.trusted_authorities import accept_private_authorities
 
 _SILENT_S = 20.0
 _DOWNLOAD_WITHIN_S = 600.0
@@ -68,6 +69,11 @@ def _find_proxy(url: str) -> str | None:
 
 
 def _load_authorities() -> ssl.SSLContext:
-    """Obey the same variables as pip.  A Python on macOS may have no CA certificates of its own."""
+    """Like pip, trust this machine's CA certificates and a bundle: a Python on macOS may have none of its own."""
     path = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE") or certifi.where()
-    return ssl.create_default_context(capath=path) if os.path.isdir(path) else ssl.create_default_context(cafile=path)
+    tls = accept_private_authorities(ssl.create_default_context())
+    if os.path.isdir(path):
+        tls.load_verify_locations(capath=path)
+    else:
+        tls.load_verify_locations(cafile=path)
+    return tls

@@ -77,7 +77,7 @@ async def test_requests_do_not_load_the_authorities_again(nobody: str, monkeypat
     for _ in range(5):
         assert "refused" in (await asyncio.to_thread(send_request, bucket, "GET", "", "", {}, 5)).failure
         await duty.work(Mock(reports=AsyncMock(read_report=AsyncMock(return_value=None))))
-    assert load.call_count == 2
+    assert load.call_count == 1
 
 
 @pytest.mark.parametrize("is_own_file", [False, True])

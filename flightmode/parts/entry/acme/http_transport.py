@@ -12,6 +12,7 @@ from josepy.jwa import ES256
 from requests.adapters import HTTPAdapter
 
 from flightmode import __version__
+from flightmode.trusted_authorities import accept_private_authorities
 
 TIMEOUT_S: Final = 30
 _NONCE_TRIES: Final = 15
@@ -26,7 +27,7 @@ class AcmeNetwork(ClientNetwork):
     def __init__(self, roots: str) -> None:
         agent = f"Flightmode/{__version__}"
         super().__init__(alg=ES256, user_agent=agent, timeout=TIMEOUT_S)
-        trust = ssl.create_default_context()
+        trust = accept_private_authorities(ssl.create_default_context())
         if roots:
             # Comments between the roots may have any characters.
             trust.load_verify_locations(cadata=roots.encode("ascii", "ignore").decode())
