@@ -5,6 +5,7 @@ import ssl
 import stat
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -141,7 +142,8 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> dict
     thread = threading.Thread(target=serve)
     thread.start()
     try:
-        with client.wrap_socket(here, server_hostname=name) as secure:
+        # A server that refuses may have closed already.  Its own error is raised below.
+        with client.wrap_socket(here, server_hostname=name) as secure, suppress(BrokenPipeError):
             secure.send(b"x")
     finally:
         here.close()
