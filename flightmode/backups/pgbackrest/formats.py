@@ -12,7 +12,6 @@ import json
 import re
 import secrets
 from collections.abc import Iterable, Mapping
-from compression import zstd
 from dataclasses import asdict, dataclass
 from typing import IO, Final
 
@@ -178,6 +177,9 @@ def stored_segment_path(name: str, checksum: str) -> str:
 
 def decompress_segment(compressed: bytes, size: int, checksum: str) -> bytes:
     """Decompress a WAL segment of `size` bytes, and verify it."""
+    # Imported here: the operator's Python may be built without it.
+    from compression import zstd
+
     try:
         segment = zstd.ZstdDecompressor().decompress(compressed, max_length=size)
     except zstd.ZstdError as error:

@@ -7,7 +7,6 @@ is only in that data.
 import ctypes
 import struct
 from collections.abc import Callable
-from compression import zstd
 from dataclasses import dataclass
 from typing import Final
 
@@ -107,6 +106,9 @@ def _restore_page_image(image: bytes, hole_at: int, how: int) -> bytes:
     if how & _PGLZ:
         image = _decompress_pglz(image)
     elif how & _ZSTD:
+        # Imported here: the operator's Python may be built without it.
+        from compression import zstd
+
         image = zstd.decompress(image)
     elif how & _LZ4:
         # PostgreSQL's packages depend on this library.

@@ -47,6 +47,17 @@ def test_a_verb_imports_only_what_it_needs(verb: str, not_needed: tuple[str, ...
     assert (loaded.stdout.strip(), loaded.stderr) == ("", "")
 
 
+@pytest.mark.slow
+def test_each_verb_loads_on_a_python_without_zstd() -> None:
+    """pyenv builds such a Python where the library's headers are missing."""
+    program = (
+        "import sys; sys.modules['_zstd'] = None; from flightmode.cli.verbs import VERBS\n"
+        "for verb in VERBS.values(): verb.load_command()"
+    )
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (loaded.returncode, loaded.stderr) == (0, "")
+
+
 def test_the_words_after_status_are_read_without_pydantic(tmp_path: Path) -> None:
     """Typer would import pydantic, which takes longer than the rest of the command."""
     asked = (
