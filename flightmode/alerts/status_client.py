@@ -36,10 +36,10 @@ class ApiStatusClient:
         self._get_tls = lambda: tls
 
     async def status(self) -> Status | None:
-        """Return the first fresh and complete status, or else the least stale one.  None if no node answers.
+        """Return the first fresh status, or else the least stale one.  None if no node answers.
 
         This node is asked first, because another node may not see what is unreachable from here.
-        The next node is asked if the agent hangs, reports no findings, or has never read etcd.
+        The next node is asked if the agent hangs, or has never read etcd.
         """
         fallbacks: list[Status] = []
         async with aclosing(self._query_nodes_in_turn("/status", dict)) as answers:
@@ -49,7 +49,7 @@ class ApiStatusClient:
                 except RecordUnreadable as error:
                     _log.warning("the status of a node can't be read", why=error.message)
                     continue
-                if status.age_s <= STALE_S and status.findings is not None and not status.has_never_read_etcd:
+                if status.age_s <= STALE_S and not status.has_never_read_etcd:
                     return status
                 fallbacks.append(status)
         return min(fallbacks, key=lambda fallback: fallback.age_s, default=None)
@@ -62,8 +62,7 @@ class ApiStatusClient:
     async def is_sending(self, node: str) -> bool:
         """Whether that node can send alerts, according to the field `speaks` of its `/health`.
 
-        An older version lacks the field, so its answer counts as yes.  A node that does not answer,
-        or whose agent hangs, counts as no, because two senders are better than none.
+        A node that does not answer, or whose agent hangs, counts as no, because two senders are better than none.
         """
         answers = await self._get_objects([node], "/health")
         return any(health.get("speaks") is not False for health in answers)

@@ -100,7 +100,6 @@ _PUBLIC_TYPES: Final[dict[tuple[type, str], Any]] = {
     (CachedJobRuns, "runs"): tuple[dict[str, Any], ...],
     (JobsAnswer, "report"): dict[str, Any] | None,
     (LimitsAnswer, "reports"): tuple[dict[str, Any], ...],
-    (Status, "customers"): str,
     (Status, "findings"): tuple[FindingStatus, ...],
     (ServiceLevelPeriod, "got"): str,
     (ReportedReadings, "dates"): dict[str, Any] | None,

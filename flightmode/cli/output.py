@@ -29,7 +29,6 @@ from flightmode.model.text.printable import escape_json_strings
 from flightmode.operations.checks.not_green_reasons import (
     are_customers_affected,
     describe_unexplained_processes,
-    list_concerns,
 )
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.formatting import format_size, format_time
@@ -59,7 +58,7 @@ def render_status(body: dict[str, Any]) -> RenderableType:
     Names in the status are untrusted.  They are escaped, so that none can forge a line.
     """
     status = decode_status(FullStatus, escape_json_strings(body))
-    backups = render_backup_status(status.backups, status.findings or ()) if status.backups is not None else []
+    backups = render_backup_status(status.backups, status.findings) if status.backups is not None else []
     if status.backups_unknown is not None:
         text = f"backups: their state is unknown: {status.backups_unknown}"
         backups.append(Text(text, style="yellow"))
@@ -144,32 +143,18 @@ def _render_cannot_alert(node: str) -> Text:
 
 
 def _render_headline(status: FullStatus) -> Text:
-    if not status.headline:
-        return _render_legacy_headline(status)
     if are_customers_affected(status):
         return Text(status.headline, style="bold red")
     return Text(status.headline, style="bold green" if status.green else "bold yellow")
 
 
-def _render_legacy_headline(status: FullStatus) -> Text:
-    """Build the headline for a node whose version reports no findings, as during an upgrade."""
-    if are_customers_affected(status):
-        return Text("your customers can't save anything", style="bold red")
-    return Text(f"{status.writes} is primary", style="bold yellow")
-
-
 def _render_findings(status: FullStatus) -> Iterable[Text]:
     """Yield each finding with its cause, its code, and the command to type next."""
-    for each in fold_findings(status.findings or ()):
+    for each in fold_findings(status.findings):
         style = "red" if each.level == "alarm" else "yellow"
         yield Text(f"- {each.what}", style=style).append(f"  {each.code}", style="dim")
         label = label_remedy("next", find_remedy_machine(each))
         yield Text(f"    {label}", style="dim").append(each.remedy, style="not dim")
-    if status.findings is None:
-        yield from (Text(f"- {each}", style="yellow") for each in list_concerns(status))
-        # The text names no version: that release and the next one both report 0.1.0.
-        text = f"- {status.node} runs an older release, which does not report everything"
-        yield Text(text, style="yellow")
 
 
 def _build_nodes_table(status: FullStatus) -> Table:

@@ -16,7 +16,7 @@ def advise_on_witness_wal(status: Status) -> Iterator[Finding]:
     wal = status.witness_wal
     if wal is None:
         return
-    if all(each.code != WitnessLacksWal.code for each in status.findings or ()):
+    if all(each.code != WitnessLacksWal.code for each in status.findings):
         if wal.lag_bytes is None:
             text = f"it is unknown how much WAL {wal.witness} lacks"
             yield advise(text, WitnessLacksWal.hint)
@@ -42,7 +42,7 @@ def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[Finding, .
     if backups is None or backups["newest_wall_s"] is None:
         return ()
     answer = next((x for x in BackupsDestroyable if x == backups.get("destroyable")), BackupsDestroyable.UNKNOWN)
-    risk = judge_key_risk(answer, backups.get("destroyable_reason", "the cluster runs an older release"))
+    risk = judge_key_risk(answer, backups["destroyable_reason"])
     return (
         risk,
         *advise_on_old_versions(backups.get("keeps_versions_forever")),

@@ -65,7 +65,7 @@ def has_just_failed(upgrade: MajorUpgradeRecord, wall_s: float) -> bool:
 def hide_upgrade_findings(status: Status) -> Status:
     """Return the status without the findings that the planned wait explains."""
     upgrade = status.major_upgrade
-    if upgrade is None or not upgrade.planned_wait or status.findings is None:
+    if upgrade is None or not upgrade.planned_wait:
         return status
     left = tuple(each for each in status.findings if each.code not in _EXPLAINED)
     calm = CustomerVerdict.parse(status.customers).hurts_customers and not any(each.hurts for each in left)

@@ -58,7 +58,7 @@ def reason_to_withhold_ping(status: Status | None) -> str:
         return ""
     if CustomerVerdict.parse(status.customers).hurts_customers:
         return HURT if status.store_reachable else "your customers seem to be hurt"
-    # The verdict is unknown or a planned maintenance, or the node is too old to have one.
-    if status.writes is None or any(each.hurts for each in status.findings or ()):
+    # The verdict is unknown or a planned maintenance.
+    if status.writes is None or any(each.hurts for each in status.findings):
         return "no primary is known to serve"
     return ""

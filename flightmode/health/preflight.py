@@ -115,8 +115,8 @@ class FlightFacts(ReportedFacts):
     """People who are called first during a flight."""
     broken_buttons: Sequence[str] = ()
     """A sentence for each person whose button may not work."""
-    customers: str | None = None
-    """The `CustomerVerdict` of /status.  None if the node's release has none."""
+    customers: str = CustomerVerdict.UNKNOWN
+    """The `CustomerVerdict` of /status."""
     alarms_ended_wall_s: float | None = None
     """When the last of `alarms` was resolved.  None if one is still open."""
     alarms_machine: str | None = None
@@ -176,9 +176,6 @@ def pending_until_wall_s(found: Sequence[FlightCheck]) -> float | None:
 def _check_customers_served(facts: FlightFacts) -> Iterator[Finding]:
     if facts.customers == CustomerVerdict.SERVED:
         yield confirm("your customers are served")
-    elif facts.customers is None:
-        text = "the cluster runs an older release, which does not measure what your customers get"
-        yield doubt(text, "flightmode upgrade")
     else:
         causes = {each.silent_machine for each in facts.lacks if each.hurts or each.blinds}
         is_explained = facts.customers == CustomerVerdict.UNKNOWN and len(causes) == 1

@@ -8,7 +8,7 @@ from typing import Any, Final
 from flightmode.errors import JobCutOff, JobFailed, JobMissed, JobsUnknown, ReachTested
 from flightmode.errors.node_reports import SlotsLost
 from flightmode.health import finding_codes as lacks
-from flightmode.health.finding import Finding, doubt
+from flightmode.health.finding import Finding
 from flightmode.health.preflight import CALM_S, FlightFacts, PartReadiness
 from flightmode.health.reported_facts import (
     BackupPace,
@@ -138,9 +138,6 @@ def build_flight_facts(
 
 
 def _list_status_problems(status: Status) -> Sequence[Finding]:
-    if status.findings is None:
-        text = f"{status.node} runs an older version, which does not report what a failover lacks"
-        return [doubt(text, "flightmode upgrade")]
     return [replace(each, can_wait=each.code in _ADVICE) for each in status.findings]
 
 
@@ -173,7 +170,7 @@ def _list_recent_alarms(alerts: Body, wall_s: float) -> Sequence[Body]:
 
 def _find_machine_behind(alarms: Sequence[Body], status: Status) -> str | None:
     """Return the silent machine that explains all these alarms, if one does."""
-    marks = {(each.code, each.node or ""): each.silent_machine for each in status.findings or ()}
+    marks = {(each.code, each.node or ""): each.silent_machine for each in status.findings}
     causes = {None if x["cleared_wall_s"] else marks.get((x["code"], x.get("node", ""))) for x in alarms}
     return causes.pop() if len(causes) == 1 else None
 

@@ -183,7 +183,7 @@ class FlightSummary:
                 each["raised_wall_s"], min(alert_ended_s(each) or self.landed_wall_s, until_s), ServiceLevel.STOPPED
             )
             for each in self.alerts
-            if each["code"] in STOPS_CUSTOMERS or parse_service_level(each.get("customers", "")) == ServiceLevel.STOPPED
+            if each["code"] in STOPS_CUSTOMERS or parse_service_level(each["customers"]) == ServiceLevel.STOPPED
         ]
         # The steward's clock may be ahead of the one that recorded the landing.
         return seconds_by_service_level(merge_periods((*seen, *failovers, *outages)), self.began_wall_s, math.inf)
@@ -238,10 +238,7 @@ def estimate_failover_outage_s(cause: TermCause) -> float:
 def alert_ended_s(alert: dict[str, Any]) -> float | None:
     """Return when the alert's problem was last seen, or None if it still exists.
 
-    An alert is cleared a while after that.  An older node reports only the time of clearing.
+    An alert is cleared a while after that.
     """
-    cleared_s: float | None = alert["cleared_wall_s"]
-    if alert.get("present", cleared_s is None):
-        return None
-    seen_s: float | None = alert.get("seen_wall_s", cleared_s)
+    seen_s: float | None = None if alert["present"] else alert["seen_wall_s"]
     return seen_s

@@ -55,20 +55,18 @@ async def fetch_full_status(cluster_dir: QuickConfig, cluster: ClusterClient) ->
             seen["backups"] = await fetch_backups(cluster)
         except FlightmodeError as failure:
             seen["backups_unknown"] = failure.message
-    pending_count = 0
-    if status.findings is not None:
-        readings, unseen = await _fetch_readings(cluster, status)
-        told = FlightApiAnswers(status, None, seen.get("backups"), readings, None)
-        pace = BackupPace(**cluster_dir.backup_pace) if cluster_dir.makes_backups else None
-        expected = FlightExpectations({}, (), pace=pace, requires_backups=cluster_dir.requires_backups)
-        facts = build_flight_facts(told, expected, status.wall_s, 0.0)
-        limits = await fetch_limit_findings(cluster, status)
-        findings = (*judge_reports(facts), *unseen, *limits)
-        seen["findings"] += _dump_concerns(findings)
-        pending_count = sum(finding.is_concern and finding.pending for finding in findings)
-        if told.readings is not None:
-            due = (check_updates(each) for each in facts.readings.values() if each.node in facts.heard)
-            seen["updates_due"] = [each.what for found in due for each in found]
+    readings, unseen = await _fetch_readings(cluster, status)
+    told = FlightApiAnswers(status, None, seen.get("backups"), readings, None)
+    pace = BackupPace(**cluster_dir.backup_pace) if cluster_dir.makes_backups else None
+    expected = FlightExpectations({}, (), pace=pace, requires_backups=cluster_dir.requires_backups)
+    facts = build_flight_facts(told, expected, status.wall_s, 0.0)
+    limits = await fetch_limit_findings(cluster, status)
+    findings = (*judge_reports(facts), *unseen, *limits)
+    seen["findings"] += _dump_concerns(findings)
+    pending_count = sum(finding.is_concern and finding.pending for finding in findings)
+    if told.readings is not None:
+        due = (check_updates(each) for each in facts.readings.values() if each.node in facts.heard)
+        seen["updates_due"] = [each.what for found in due for each in found]
     # Only "all is well" is corrected: any other headline says something more urgent.
     if not status.green or are_customers_affected(status):
         return seen
@@ -84,11 +82,10 @@ async def fetch_process_status(
     """Return the status with what only a command sees, by asking each of `nodes`.  `preflight` shows it too."""
     status = best.status
     seen = await _ask_each_node(cluster, best.body, status, nodes, calls_people=cluster_dir.calls_people)
-    if status.findings is not None:
-        added: list[Finding] = []
-        for part in load_table_hooks(StatusHooks, cluster_dir.tables):
-            added += await part.fetch_findings(cluster, status, cluster_dir)
-        seen["findings"] = [*seen["findings"], *_dump_concerns(added)]
+    added: list[Finding] = []
+    for part in load_table_hooks(StatusHooks, cluster_dir.tables):
+        added += await part.fetch_findings(cluster, status, cluster_dir)
+    seen["findings"] = [*seen["findings"], *_dump_concerns(added)]
     return seen
 
 
@@ -98,15 +95,14 @@ async def fetch_node_concerns(cluster: ClusterClient, body: Mapping[str, Any], *
     nodes = [each.name for each in status.nodes if each.heard]
     seen = await _ask_each_node(cluster, {**body, "findings": []}, status, nodes, calls_people=calls_people)
     full = decode_status(FullStatus, seen)
-    return [*(full.findings or ()), *list_process_findings(full), *await fetch_limit_findings(cluster, status)]
+    return [*full.findings, *list_process_findings(full), *await fetch_limit_findings(cluster, status)]
 
 
 async def _ask_each_node(
     cluster: ClusterClient, body: Mapping[str, Any], status: Status, nodes: Sequence[str], *, calls_people: bool
 ) -> dict[str, Any]:
     seen = dict(body) | await fetch_process_releases(cluster, nodes, status.nodes)
-    if status.findings is not None:
-        seen["findings"] = [*seen["findings"], *_dump_concerns(await fetch_password_findings(cluster, nodes))]
+    seen["findings"] = [*seen["findings"], *_dump_concerns(await fetch_password_findings(cluster, nodes))]
     if calls_people:
         found = await asyncio.gather(*(_cannot_send_alerts(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]

@@ -50,14 +50,12 @@ class Cluster:
     book: AlertBook | None = None
     wish: Acknowledgement | OwnerFlight | None = None
     answers: bool = True
-    first_release: bool = False
-    """The node that answers reports no findings."""
     spoken: dict[str, OfflineBook] = field(default_factory=dict)
     readings: tuple[MachineReadings, ...] = ()
     week: WeekReadiness | None = None
     backups: BackupReport | None = None
     customers: str | None = None
-    """The verdict.  None: the node is too old to have one."""
+    """The verdict.  None: the one that a node gives with these findings."""
     copies: dict[str, Path] = field(default_factory=dict)
     """The alert book of each steward whose node answers."""
 
@@ -74,14 +72,12 @@ class Cluster:
             return None
         answer = {
             "findings": self.findings,
-            "customers": self.customers,
+            "customers": self.customers or ("stopped" if OUTAGE in self.findings else "served"),
             "store_reachable": True,
             "state": self.state,
             "writes": None if self.findings else "ams",
             "nodes": [{"name": "ams", "heard": True}, {"name": "fra", "heard": False}],
         }
-        if self.first_release:
-            del answer["findings"]
         return codec.from_data(Status, answer)
 
     async def is_sending(self, node: str) -> bool:

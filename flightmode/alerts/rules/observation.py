@@ -83,9 +83,8 @@ def observation_from_status(
     if unexplained is not None and unexplained != status:
         # A drill may hide a problem that was there before, so this observation clears no alert.
         return ClusterObservation(signals_from_status(unexplained), level, leads=map_effects_to_leads(unexplained))
-    is_complete = status.store_reachable and status.findings is not None and has_reports
-    # An older node does not measure what customers get, so its outage ends when the findings are gone.
-    is_served = is_complete if status.customers is None else level is ServiceLevel.SERVED
+    is_complete = status.store_reachable and has_reports
+    is_served = level is ServiceLevel.SERVED
     return ClusterObservation(signals_from_status(status), level, is_complete, is_served, map_effects_to_leads(status))
 
 

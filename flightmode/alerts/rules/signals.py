@@ -248,7 +248,7 @@ def _outage_signal(status: Status) -> AlertSignal | None:
         lasted_s = min(max(cut_off_s, 0.0), _MAX_BACKDATE_S)
 
     # If a silent machine explains the first finding, the machine's finding gives the cause and the advice.
-    lead = find_lead(first, status.findings or ())
+    lead = find_lead(first, status.findings)
     return replace(
         _build_outage_alarm(first.code, service_level_from_status(status), lead.what, lead.remedy),
         subject=first.node or "",
@@ -337,19 +337,10 @@ def service_level_from_status(status: Status) -> ServiceLevel:
             return ServiceLevel.HURT
         return ServiceLevel.UNKNOWN if status.writes is None else ServiceLevel.UNMEASURED
     first = findings[0]
-    verdict = status.customers or _infer_verdict(first)
-    if verdict == CustomerVerdict.STOPPED:
+    if status.customers == CustomerVerdict.STOPPED:
         may_be_cut_off = first.code in STOPS_CUSTOMERS and not status.store_reachable
         return ServiceLevel.PROBABLY_STOPPED if may_be_cut_off else ServiceLevel.STOPPED
-    return ServiceLevel.UNKNOWN if verdict == CustomerVerdict.UNKNOWN else ServiceLevel.HURT
-
-
-def _infer_verdict(finding: Finding) -> CustomerVerdict:
-    """Infer the verdict on customers from an outage's first finding, for an older node that reports none."""
-    if finding.code not in STOPS_CUSTOMERS:
-        return CustomerVerdict.HURT
-    # The finding names a node if only its agent is silent.  Its PostgreSQL may still serve.
-    return CustomerVerdict.UNKNOWN if finding.node else CustomerVerdict.STOPPED
+    return ServiceLevel.UNKNOWN if status.customers == CustomerVerdict.UNKNOWN else ServiceLevel.HURT
 
 
 def map_effects_to_leads(status: Status) -> dict[str, str]:
@@ -365,16 +356,11 @@ def map_effects_to_leads(status: Status) -> dict[str, str]:
 
 def _outage_findings(status: Status) -> Sequence[Finding]:
     """Return the findings that affect customers."""
-    if status.findings is not None:
-        return [finding for finding in status.findings if _affects_customers(finding)]
-    # The first release reports no findings at all.
-    if status.state is None or status.writes is not None:
-        return ()
-    return (Finding(finding_codes.NobodyServes.code, "alarm", "No node accepts writes."),)
+    return [finding for finding in status.findings if _affects_customers(finding)]
 
 
 def _non_outage_findings(status: Status) -> list[Finding]:
-    findings = status.findings or ()
+    findings = status.findings
     return [finding for finding in findings if finding.code not in _IGNORED and not _affects_customers(finding)]
 
 

@@ -129,9 +129,7 @@ def redact_status(status: Status) -> Status:
     They may name roles, databases and domains.
     """
     nodes = tuple(replace(each, warnings=_redact_warnings(each.warnings), old_data=()) for each in status.nodes)
-    findings = tuple(
-        replace(each, what=_CLOSED, heavy_traffic="", heavy_statement="") for each in status.findings or ()
-    )
+    findings = tuple(replace(each, what=_CLOSED, heavy_traffic="", heavy_statement="") for each in status.findings)
     hidden: dict[str, Any] = dict.fromkeys((*StatusSections.__annotations__, "major_upgrade"))
     return replace(status, nodes=nodes, findings=findings, **hidden)
 
@@ -207,8 +205,7 @@ def _describe_role(member: MemberRecord, state: ClusterState | None, *, heard: b
 
 
 _OF_ITS_RECORD = ("FM663", "FM664", "FM665", "FM666")
-"""Findings that an older node reports as its own warnings,
-and that are now derived from its record."""
+"""Findings that are derived from a node's record, and that /status also lists among its `warnings`."""
 
 
 def _list_node_warnings(member: MemberRecord, findings: tuple[Finding, ...]) -> tuple[str, ...]:

@@ -138,7 +138,7 @@ def _print_flight_summary(found: FlightSummary) -> None:
         out.print("now: your customers are served, but an alert is still open: flightmode alerts")
     else:
         out.print(f"now: {status.headline}")
-    for finding in fold_findings(status.findings or ()):
+    for finding in fold_findings(status.findings):
         label = label_remedy("type", find_remedy_machine(finding))
         out.print(f"look at: {finding.what}\n  {label}{finding.remedy}")
 

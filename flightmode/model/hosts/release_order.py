@@ -4,6 +4,8 @@ import math
 import re
 from typing import Final
 
+OLDEST_VERSION: Final = "0.3.0"
+"""The oldest release that this one works with."""
 _UNTAGGED: Final = {"0.3.0": "0.3.0.dev202701051755"}
 """For each release, the version that its commit gets when it is built without the tag."""
 _CE759504: Final = "0.4.0.dev202701081306"

@@ -12,13 +12,10 @@ from flightmode.model.cluster.old_sentences import resolve_term_cause
 from flightmode.model.cluster.term_cause import TermCause
 from flightmode.model.monitoring.finding import Finding
 from flightmode.model.postgres.replaced_dir import ReplacedDir
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
-OPTIONAL_KEYS: Final = frozenset(
-    {"green", "headline", "findings", "hurts", "customers", "entry", "app", "major_upgrade", "old_data", "cause"}
-    | {"certificate_ends_wall_s", "round_trips_ms", "witness_wal", "only_here", "kept_ahead", "has_room_for_copy"}
-    | {"release", "processes", "updates_due", "backups", "backups_unknown", "mute", "overload"}
-)
-"""The keys that an older release lacks, and those of `FullStatus`."""
+OPTIONAL_KEYS: Final = frozenset({"release", "processes", "updates_due", "backups", "backups_unknown", "mute"})
+"""The keys of `FullStatus`.  A key that 0.3.0 does not send would belong here too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +95,7 @@ class StatusTerm:
 
     @property
     def term_cause(self) -> TermCause:
-        """Why this term began, also if an older version wrote the record."""
+        """Why this term began, also if etcd's record has only the sentence."""
         return resolve_term_cause(self.cause, self.term, self.reason)
 
 
@@ -233,15 +230,13 @@ class Status:
     green: bool = False
     """Whether customers are served, and everything that a failover needs was confirmed within the last minute. If so,
     the next single failure costs nothing."""
-    # A `CustomerVerdict`.  None if the node's version does not measure what customers get.
-    customers: str | None = None
+    # Not a `CustomerVerdict`, because a newer release may have others.
+    customers: str = CustomerVerdict.UNKNOWN
     """What customers get now: `served`; `hurt`: some requests fail or hang; `stopped`: nobody can save anything;
     `maintenance`: they get the maintenance page on purpose; `unknown`: a measurement is missing."""
-    # Empty if the node's version reports no findings.
     headline: str = ""
     """The effect on customers, in one sentence."""
-    # None if the node's version reports no findings. That does not mean that all is well.
-    findings: tuple[Finding, ...] | None = None
+    findings: tuple[Finding, ...] = ()
     """The problems found, alarms first."""
     entry: StatusEntry | None = None
     """The web entries; null without `[entry]`, or for a caller without credentials."""

@@ -27,7 +27,7 @@ class CustomerVerdict(StrEnum):
 
     @classmethod
     def parse(cls, said: object) -> CustomerVerdict:
-        """Read a node's `customers`.  An older node has none, and a newer one may have others."""
+        """Read a node's `customers`.  A newer release may have other verdicts."""
         return next((each for each in cls if each == said), cls.UNKNOWN)
 
 

@@ -490,7 +490,7 @@ class EntryReport:
     totals: TrafficTotals | None = None
     """The customers' requests, for the nodes' records.  None: an older release."""
     fault_obstacle: str | None = None
-    """Why it can't make a drill's fault.  Empty: it can.  None: its release knows no drills."""
+    """Why it can't make a drill's fault.  Empty: it can.  None: the report does not say."""
     fault_made: str = ""
     """The last drill whose fault this controller has begun."""
     heavy_client: HeavyTraffic | None = None

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 
-from flightmode.errors import FlightmodeError, RecordUnreadable, RequestUnfinished
+from flightmode.errors import ClusterTooOld, FlightmodeError, RecordUnreadable, RequestUnfinished
 from flightmode.health.external_service_checks import ServiceUnproved
 from flightmode.health.finding_codes import EtcdVoteMissing, ProxyCutOff, SettingsDiffer, Unseen
 from flightmode.model.monitoring.status import Status
@@ -159,7 +159,7 @@ async def wait_for_new_member(cluster_dir: ClusterDir, wait_s: float, report: Re
         nonlocal has_told
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
             answers = await fetch_statuses(cluster)
-        codes = (found.code for each in answers for found in each.status.findings or ())
+        codes = (found.code for each in answers for found in each.status.findings)
         doubts = tuple(code for code in codes if code in _OF_A_NEWCOMER)
         if doubts and not has_told:
             has_told = True
@@ -205,14 +205,14 @@ async def wait_until_stable(cluster_dir: ClusterDir, wait_s: float, lacking: Lac
 async def poll_for_primary(cluster_dir: ClusterDir, wait_s: float) -> Status | None:
     """Return the status as soon as it names a primary, or else the last one after `wait_s`.
 
-    Returns None if no node answered the last request.  Raises RecordUnreadable, because callers take None for a
-    cluster that is down, and then restart its nodes together.
+    Returns None if no node answered the last request.  Raises RecordUnreadable and ClusterTooOld, because callers
+    take None for a cluster that is down, and then restart its nodes together.
     """
     found: Status | None = None
     async for _ in Poll(wait_s, _POLL_S):
         try:
             found = await fetch_status(cluster_dir)
-        except RecordUnreadable:
+        except RecordUnreadable, ClusterTooOld:
             raise
         except FlightmodeError:
             found = None

@@ -5,7 +5,6 @@ from typing import Final
 
 from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreUnknown
 from flightmode.hooks import load_hooks
-from flightmode.operations.clients.api import NodeResponse
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -58,7 +57,7 @@ async def _refuse_during_flight(cluster_dir: ClusterDir, tls: Path | None) -> Fl
     """Raise RequestWrong if the owner is flying.  Return why that is unknown, if it is."""
     async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
         try:
-            best = await cluster.get_best("/alerts", lambda each: not _knows_flight_state(each))
+            best = await cluster.get_best("/alerts", lambda each: not each.body.get("flight_known"))
         except FlightmodeError as failure:
             return failure
     flight = best.body["flight"]
@@ -68,12 +67,4 @@ async def _refuse_during_flight(cluster_dir: ClusterDir, tls: Path | None) -> Fl
             "landing, or add --during-flight"
         )
         raise RequestWrong(text, hint="flightmode land")
-    return None if _knows_flight_state(best) else StoreUnknown(_SILENT, hint="flightmode status")
-
-
-def _knows_flight_state(answer: NodeResponse) -> bool:
-    """Whether the node knows if there is a flight.
-
-    An older version lacks the field, and counts as yes.
-    """
-    return bool(answer.body.get("flight_known", True))
+    return None if best.body.get("flight_known") else StoreUnknown(_SILENT, hint="flightmode status")

@@ -27,18 +27,15 @@ def find_silent_leader(status: Status) -> str | None:
 
 
 def are_customers_affected(status: Status) -> bool:
-    """Whether customers get errors, have to wait or can't save.
-
-    An older node has no verdict, and only tells whether there is a primary.
-    """
+    """Whether customers get errors, have to wait or can't save."""
     is_down = status.writes is None or find_silent_leader(status) is not None
     return is_down or CustomerVerdict.parse(status.customers).hurts_customers
 
 
 def describe_unexplained_processes(status: FullStatus) -> list[tuple[str, str, str]]:
     """Like `describe_outdated`, but without the unknown release of a proxy whose silence has a finding."""
-    # A proxy whose customers are only unseen may be running, but too old to report.
-    silent = {(x.silent_machine, PROXY, UNKNOWN) for x in status.findings or () if x.code != CustomersUnseen.code}
+    # A proxy whose customers are only unseen may be running.
+    silent = {(x.silent_machine, PROXY, UNKNOWN) for x in status.findings if x.code != CustomersUnseen.code}
     left = tuple(each for each in status.processes if (each.machine, each.name, each.state) not in silent)
     return describe_outdated(replace(status, processes=left))
 
@@ -58,19 +55,4 @@ def list_process_findings(status: FullStatus) -> Iterator[Finding]:
 def list_concerns(status: FullStatus) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = [each.what for each in list_process_findings(status)]
-    if status.findings is not None:
-        return [*(each.code for each in status.findings), *stewards]
-    state = status.state
-    if state is None:
-        return ["there is no cluster yet"]
-    found = [] if status.store_reachable else ["etcd does not answer"]
-    found += [] if status.writes is not None else ["no node accepts writes"]
-    found += [] if state.mode == "sync" else ["the primary is alone"]
-    found += [] if state.paused_until_wall_s is None else ["paused"]
-    found += stewards
-    for node in status.nodes:
-        found += [] if node.heard else [f"{node.name} is silent"]
-        told = (node.problem, *node.warnings) if node.problem else node.warnings
-        found += [f"{node.name}: {each}" for each in told]
-        found += [f"{node.name} needs a restart"] if node.pending_restart else []
-    return found
+    return [*(each.code for each in status.findings), *stewards]

@@ -45,7 +45,7 @@ def describe_missing_proxies(statuses: Iterable[Status], apps: Collection[str]) 
     found = {
         each.node: each.what
         for status in statuses
-        for each in status.findings or ()
+        for each in status.findings
         if each.code in (ProxySilent.code, CustomersUnseen.code) and each.node in apps
     }
     return list(found.values())

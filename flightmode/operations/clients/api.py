@@ -7,8 +7,16 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Self
 
-from flightmode.errors import FlightmodeError, NodeUnreachable, RecordUnreadable, WrongAnswer, error_from_code
+from flightmode.errors import (
+    ClusterTooOld,
+    FlightmodeError,
+    NodeUnreachable,
+    RecordUnreadable,
+    WrongAnswer,
+    error_from_code,
+)
 from flightmode.model.hosts.api_and_ssh_address import STALE_S, NodeContact
+from flightmode.model.hosts.release_order import OLDEST_VERSION, is_older
 from flightmode.model.monitoring.finding import Finding
 from flightmode.model.monitoring.status import OPTIONAL_KEYS, Status
 from flightmode.operations.clients.https import HttpsConnection, RequestNotSent
@@ -200,13 +208,13 @@ class StatusAnswer:
 
 
 async def fetch_statuses(cluster: ClusterClient) -> list[StatusAnswer]:
-    """Return each node's readable status.  Raises like `get_best`, and RecordUnreadable if none is readable."""
+    """Return each node's readable status.  Raises like `get_best`, and like `decode_status` if none is readable."""
     answers, _ = await cluster.get_from_all("/status")
     found, failures = [], []
     for each in answers:
         try:
             found.append(StatusAnswer(each.node, decode_status(Status, each.body), each.body))
-        except RecordUnreadable as failure:
+        except (RecordUnreadable, ClusterTooOld) as failure:
             failures.append(failure)
     if not found:
         raise failures[0]
@@ -230,14 +238,20 @@ def freshness_rank(answer: StatusAnswer) -> float:
 
 
 def decode_status[S: Status](kind: type[S], body: Mapping[str, Any]) -> S:
-    """Decode a status.  Raises RecordUnreadable, also if it lacks a key that every release sends.
+    """Decode a status.  Raises RecordUnreadable, also if it lacks a key, or ClusterTooOld if its release is why.
 
     With a default for `writes` or `heard`, a living primary would look dead.
     """
     status = codec.from_data(kind, body)
-    if missing := sorted(set(_list_missing_keys(status, body)) - OPTIONAL_KEYS):
-        raise RecordUnreadable(f"the status from {status.node or 'a node'} lacks {', '.join(missing)}")
-    return status
+    missing = sorted(set(_list_missing_keys(status, body)) - OPTIONAL_KEYS)
+    if not missing:
+        return status
+    if status.version and is_older(status.version, OLDEST_VERSION):
+        raise ClusterTooOld(
+            f"{status.node} runs Flightmode {status.version}, and this command needs {OLDEST_VERSION} or later. "
+            "Upgrade the cluster, or log in to a node and type the command there as root"
+        )
+    raise RecordUnreadable(f"the status from {status.node or 'a node'} lacks {', '.join(missing)}")
 
 
 def _list_missing_keys(value: object, data: Any) -> Iterator[str]:

@@ -249,7 +249,7 @@ class RollingUpdate:
     async def _wait_for_standby_library(self, primary: str) -> None:
         """Wait a while for a standby whose server library may just have been built.  The API judges the result."""
         async for _ in Poll(_LIBRARY_S, _POLL_S):
-            findings = (await self.fetch_status()).findings or ()
+            findings = (await self.fetch_status()).findings
             if all(each.node in (None, primary) for each in findings if each.code == ServerLibraryMissing.code):
                 return
 

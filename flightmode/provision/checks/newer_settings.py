@@ -1,8 +1,7 @@
 """Finds the settings of flightmode.toml with which the agent of 0.3.0 or ce759504 would not start.  Pure."""
 
 from flightmode.config import Config
-from flightmode.model.hosts.release_order import is_after_ce759504, is_older
-from flightmode.provision.checks.oldest_supported_release import OLDEST_VERSION
+from flightmode.model.hosts.release_order import OLDEST_VERSION, is_after_ce759504, is_older
 
 
 def list_unknown_settings(config: Config, release: str) -> tuple[str, ...]:

@@ -11,13 +11,12 @@ from typing import Final
 
 from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.model.hosts.host_process_releases import PROXY
-from flightmode.model.hosts.release_order import is_after_ce759504, is_older
+from flightmode.model.hosts.release_order import OLDEST_VERSION, is_after_ce759504, is_older
 from flightmode.model.node_users import NODE_GROUP
 from flightmode.provision.desired.desired_state import ETC
 from flightmode.provision.facts.probe_process_releases import HostProcesses, parse_process_probe, render_units_probe
 from flightmode.shell_template import sh
 
-OLDEST_VERSION: Final = "0.3.0"
 _OLDEST_COMMIT: Final = "efdf1e11"
 _SECRETS: Final = f"{ETC}/secrets"
 _UNITS: Final = tuple(f"flightmode-{name}.service" for name in ("agent", "steward", "proxy", "entry"))

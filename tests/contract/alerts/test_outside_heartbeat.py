@@ -130,7 +130,7 @@ async def test_a_failover_only_delays_a_ping() -> None:
         (replace(SERVED, age_s=600), True),
         (replace(HURT, customers="stopped", store_reachable=False), True),
         (replace(UNKNOWN, findings=(Finding("FM653", "alarm", "", hurts=True),)), True),
-        (replace(SERVED, customers=None, writes=None), True),
+        (replace(UNKNOWN, writes=None), True),
     ],
 )
 async def test_other_trouble_is_silence(trouble: Status | None, is_healthchecks: bool) -> None:
@@ -138,8 +138,8 @@ async def test_other_trouble_is_silence(trouble: Status | None, is_healthchecks:
     assert found == [(0, "/c"), (130, "/c")]
 
 
-@pytest.mark.parametrize("status", [UNKNOWN, replace(SERVED, customers=None), replace(SERVED, store_reachable=False)])
-async def test_an_upgrade_or_a_lost_etcd_does_not_stop_the_pings(status: Status) -> None:
+@pytest.mark.parametrize("status", [UNKNOWN, replace(SERVED, store_reachable=False)])
+async def test_an_unknown_verdict_or_a_lost_etcd_does_not_stop_the_pings(status: Status) -> None:
     assert await pings(Service(), status, range(150)) == [(0, "/c"), (60, "/c"), (120, "/c")]
 
 

@@ -17,7 +17,7 @@ from flightmode.model.monitoring.status import Status
 from flightmode.store import codec
 
 ANSWERS = Path(__file__).parents[1] / "status_answers"
-"""What each released version answers to GET /status for a healthy cluster."""
+"""What the oldest supported release answers to GET /status for a healthy cluster."""
 
 
 async def status_from(**bodies: object) -> Status | None:
@@ -51,25 +51,24 @@ def released(commit: str) -> dict[str, Any]:
     return answer
 
 
-@pytest.mark.parametrize(("commit", "findings"), [("eba9a44", None), ("67b7881a", ())])
-async def test_the_answer_of_a_released_version_is_read(commit: str, findings: object) -> None:
-    found = await status_from(ams=released(commit))
+async def test_the_answer_of_the_oldest_supported_release_is_read() -> None:
+    found = await status_from(ams=released("efdf1e11"))
     assert found is not None
-    assert (found.writes, found.store_reachable, found.findings) == ("ams", True, findings)
+    assert (found.writes, found.store_reachable, found.findings) == ("ams", True, ())
     assert [each.name for each in found.nodes if each.heard] == ["ams", "fra", "wit"]
     assert signals_from_status(found) == ()
 
 
 async def test_keys_and_levels_of_a_newer_version_stop_no_alert() -> None:
     finding = {"code": "FM000", "level": "worse", "what": "it is new", "since_wall_s": 1.0}
-    found = await status_from(ams={**released("67b7881a"), "new": [], "findings": [finding]})
+    found = await status_from(ams={**released("efdf1e11"), "new": [], "findings": [finding]})
     assert found is not None
     assert [(each.code, each.cause) for each in signals_from_status(found)] == [("FM000", "it is new")]
 
 
-@pytest.mark.parametrize("own", [released("eba9a44"), {}, {"age_s": 0.1, "findings": "none"}])
+@pytest.mark.parametrize("own", [{}, {"age_s": 0.1, "findings": "none"}])
 async def test_a_node_that_says_too_little_is_passed_over(own: dict[str, Any]) -> None:
-    found = await status_from(ams=own, fra={**released("67b7881a"), "node": "fra"})
+    found = await status_from(ams=own, fra={**released("efdf1e11"), "node": "fra"})
     assert found is not None
     assert found.node == "fra"
 
@@ -88,13 +87,11 @@ async def test_an_agent_that_hangs_is_not_believed() -> None:
         ({"ok": True, "speaks": True}, True),
         ({"ok": False, "speaks": True}, True),
         ({"ok": True, "speaks": False}, False),
-        ({"ok": True}, True),
+        ({"ok": True, "speaks": None}, True),
         ({"error": {"code": "FM503", "message": "the agent has not looked for 9 s"}}, False),
     ],
 )
 async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speaks: bool) -> None:
-    """A node of an older version has no key `speaks`."""
-
     async def answer(_: web.Request) -> web.Response:
         return web.json_response(health)
 
@@ -108,18 +105,18 @@ async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speak
 
 
 async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None:
-    """A node of an older version has no alert book to give.  Neither has one that is down."""
+    """A node that answers with an error has no alert book to give.  Neither has one that is down."""
     said = OfflineBook("ams", 7.0, AlertBook(next_id=3))
 
     async def copy(_: web.Request) -> web.Response:
         return web.Response(body=codec.dump(said), content_type="application/json")
 
-    async def older(_: web.Request) -> web.Response:
+    async def refuse(_: web.Request) -> web.Response:
         return web.json_response({"error": {"code": "FM502"}}, status=404)
 
     app = web.Application()
     app.router.add_get("/ams/alerts/copy", copy)
-    app.router.add_get("/fra/alerts/copy", older)
+    app.router.add_get("/fra/alerts/copy", refuse)
     async with TestServer(app) as server:
         url = str(server.make_url("")).rstrip("/")
         urls = {name: f"{url}/{name}" for name in ("ams", "fra", "wit")}

@@ -72,8 +72,9 @@ async def test_a_storage_that_is_no_bucket_never_counts_as_protected(stage: Stag
     assert (await stage.answer())["destroyable"] == answer
 
 
-def test_an_older_release_s_answer_is_unknown_and_no_backup_has_no_line() -> None:
-    (line,) = show_findings(theft=check_stolen_key_risk({"newest_wall_s": 1.0}))
+def test_a_newer_release_s_answer_is_unknown_and_no_backup_has_no_line() -> None:
+    answer = {"newest_wall_s": 1.0, "destroyable": "partly", "destroyable_reason": "it may delete some files"}
+    (line,) = show_findings(theft=check_stolen_key_risk(answer))
     assert (line.go, line.advice, "unknown" in line.evidence) == (True, True, True)
     assert check_stolen_key_risk({"newest_wall_s": None}) == ()
 

@@ -183,8 +183,6 @@ def test_it_says_why_it_starts_nothing(nodes: Nodes, types: Types) -> None:
     refuses("host --yes", "host: no standby")
     nodes.now = running()
     refuses("host --yes", "the drill `host` is running")
-    nodes.status = 404
-    refuses("", "hint: flightmode upgrade")
 
 
 def test_ctrl_c_aborts_and_watches_the_way_back(nodes: Nodes, types: Types) -> None:
@@ -251,7 +249,7 @@ def test_nothing_is_restarted_beside_a_fault(
     monkeypatch: pytest.MonkeyPatch, kinds: tuple[DrillKind, ...], after_s: float, refuses: bool
 ) -> None:
     drills = replace(running(kinds[0]), request=DrillRequest("r1", kinds[1:], "jo", NOW, NOW + 9000))
-    said = {"/alerts": {"flight": None}, "/drills": DrillsAnswer(NOW + after_s, drills)}
+    said = {"/alerts": {"flight": None, "flight_known": True}, "/drills": DrillsAnswer(NOW + after_s, drills)}
 
     async def get_best(path: str, *_: object) -> NodeResponse:
         return NodeResponse("fra", 200, codec.to_data(said[path]))

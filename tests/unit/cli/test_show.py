@@ -3,11 +3,9 @@
 from flightmode.api.routes.build_status_response import build_cluster_status, encode_status
 from flightmode.cli.output import render_backup_status
 from flightmode.model.cluster.failover_readiness_results import EtcdMemberHealth, ReadinessSurvey
-from flightmode.operations.checks.not_green_reasons import list_concerns
 from flightmode.operations.local.formatting import describe_backup_cost, format_time
 from tests.unit.cli.show_setup import drawn
 from tests.unit.health.sites import A2, SHOP
-from tests.unit.statuses import status_of
 from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 
@@ -40,19 +38,6 @@ def test_a_dead_machine_is_no_second_primary() -> None:
     told = build_cluster_status(view(store=store(seen(member("ams")), dead, seen(member("wit")))), None, NOW_S)
     assert [each.role for each in told.nodes] == ["leader", "silent", "witness"]
     assert "last seen as primary" in drawn(encode_status(told))
-
-
-def test_a_node_of_an_older_version_is_shown_too() -> None:
-    """Early in an upgrade, the node that answers has no findings in its /status yet."""
-    warned = seen(member("fra", warnings=("disk",)))
-    about = store(seen(member("ams")), warned, seen(member("wit")))
-    told = encode_status(build_cluster_status(view(store=about), None, NOW_S))
-    for key in ("findings", "green", "headline"):
-        del told[key]
-    text = drawn(told)
-    assert text.startswith("ams is primary\n- fra: disk\n")
-    assert "ams runs an older release, which" in text
-    assert list_concerns(status_of(told)) == ["fra: disk"]
 
 
 def test_what_span_no_backup_brings_back_is_said() -> None:

@@ -28,7 +28,8 @@ def measured(**changed: MachineReadings) -> dict[str, MachineReadings]:
 
 def stored(newest_s: float | None, rehearsed_s: float | None, **more: object) -> dict[str, object]:
     times = {"wall_s": NOW, "newest_wall_s": newest_s, "rehearsed_wall_s": rehearsed_s}
-    return summarize_backups(None, None, None, None, (), NOW) | times | more
+    protection = {"destroyable": "unknown", "destroyable_reason": "the key has not been tried yet"}
+    return summarize_backups(None, None, None, None, (), NOW) | protection | times | more
 
 
 PAYMENTS = DependencyState("payments", True, "HTTP 200", domain_problem="")

@@ -48,5 +48,5 @@ CASES = {
 def test_the_verdict_follows_the_address_that_customers_use(case: str) -> None:
     shop, expected = CASES[case]
     status = shop.status()
-    codes = sorted(each.code for each in status.findings or ())
+    codes = sorted(each.code for each in status.findings)
     assert " ".join((str(status.customers), *codes)) == expected

@@ -163,8 +163,8 @@ def test_a_new_cluster_is_told_how_long_to_wait() -> None:
     assert found.known_by_wall_s == NOW + 14 * HOUR_S + 600
 
 
-@pytest.mark.parametrize("customers", ["hurt", "stopped", "unknown", "of a newer release", None])
-def test_only_served_customers_are_a_go(customers: str | None) -> None:
+@pytest.mark.parametrize("customers", ["hurt", "stopped", "unknown", "of a newer release"])
+def test_only_served_customers_are_a_go(customers: str) -> None:
     first, *others = run_flight_checks(replace(GOOD, customers=customers))
     assert (first.name, first.must_be_fixed) == ("customers", True)
     assert all(each.go for each in others)

@@ -86,14 +86,6 @@ def test_a_node_that_does_not_say_when_its_certificate_ends_is_no_pass() -> None
     assert (line.go, line.evidence[-8:]) == (False, " for wit")
 
 
-def test_a_node_whose_version_reports_no_findings_is_no_pass() -> None:
-    answers = FlightApiAnswers(replace(STATUS, findings=None), None, None, None, None)
-    found = run_flight_checks(build_flight_facts(answers, FlightExpectations({}, ()), NOW, NOW + 86400))
-    (line,) = (each for each in found if each.name == "cluster")
-    assert not line.go
-    assert "ams runs an older version" in line.evidence
-
-
 def test_what_nobody_answers_is_a_no_go() -> None:
     facts = build_flight_facts(
         FlightApiAnswers(STATUS, None, None, None, None),

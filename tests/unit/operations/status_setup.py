@@ -9,7 +9,7 @@ from flightmode.errors import NodeUnreachable
 from flightmode.operations.clients.api import NodeResponse
 
 Body = dict[str, Any]
-RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "67b7881a.json"
+RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "efdf1e11.json"
 GREEN = "ams is primary, and the next single failure costs nothing"
 
 
@@ -25,8 +25,7 @@ class Nodes:
     nodes: tuple[str, ...] = ("ams", "fra", "wit")
 
     async def get_from_all(self, _: str) -> tuple[list[NodeResponse], Body]:
-        healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
-        return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
+        return [NodeResponse("ams", 200, json.loads(RECORDED.read_text()))], {}
 
     async def get_best(self, _: str) -> NodeResponse:
         if not self.backups:

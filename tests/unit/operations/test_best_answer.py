@@ -43,9 +43,9 @@ def book(looked_wall_s: float, *, has_etcd: bool) -> dict[str, Any]:
     [
         (book(1.8e9 + 9, has_etcd=False), book(1.8e9, has_etcd=True)),
         (book(1.8e9, has_etcd=False), book(1.8e9 + 9, has_etcd=False)),
-        ({"flight_known": True}, book(1.8e9, has_etcd=True)),
+        ({"flight_known": True, "stretches": []}, book(1.8e9, has_etcd=True)),
     ],
-    ids=["cut off", "another node sends without etcd", "an older release"],
+    ids=["cut off", "another node sends without etcd", "no steward has looked"],
 )
 async def test_the_alerts_come_from_the_node_that_knows_most(first: Any, better: Any) -> None:
     async def best(_: str, rank: Callable[[NodeResponse], float]) -> NodeResponse:

@@ -20,7 +20,8 @@ from tests.unit.decide.views import DETACHED
 
 
 def alert(code: str, began_s: float, ended_s: float | None) -> dict[str, Any]:
-    return {"code": code, "raised_wall_s": began_s, "cleared_wall_s": ended_s}
+    times = {"raised_wall_s": began_s, "seen_wall_s": ended_s or began_s, "cleared_wall_s": ended_s}
+    return {"code": code, "customers": "", "present": ended_s is None, **times}
 
 
 def test_the_time_of_outages_and_failovers_is_added_up_once() -> None:

@@ -12,9 +12,8 @@ from flightmode.cli.commands import upgrade as command
 from flightmode.cli.output import err
 from flightmode.config import parse_config
 from flightmode.model.hosts.host_process_releases import HostProcess
-from flightmode.model.hosts.release_order import is_older
+from flightmode.model.hosts.release_order import OLDEST_VERSION, is_older
 from flightmode.operations.upgrade_notes import CONDITIONS, load_notes, select_notes
-from flightmode.provision.checks.oldest_supported_release import OLDEST_VERSION
 from flightmode.provision.facts.probe_process_releases import HostProcesses
 from tests.unit.provision.plan_setup import CONFIG, TEXT
 

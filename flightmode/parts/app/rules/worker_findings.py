@@ -21,8 +21,8 @@ class AppMachine:
     name: str
     report: AppReport | None
     why_unknown: str = ""
-    is_older: bool = False
-    """Whether its proxy is alive, and too old to report the application."""
+    awaits_provision: bool = False
+    """Whether its proxy is alive, but does not know of the application yet."""
 
 
 def list_app_machines(evidence: CustomerEvidence) -> list[AppMachine]:
@@ -38,8 +38,8 @@ def _find_report(evidence: CustomerEvidence, name: str) -> AppMachine:
                 return AppMachine(name, None, f"it can't see them: {escape_unprintable(report.problem)}")
             return AppMachine(name, report)
     if fresh:
-        why = "it has an older Flightmode, or `provision` has not reached it"
-        return AppMachine(name, None, why, is_older=True)
+        why = "`provision` has not reached it"
+        return AppMachine(name, None, why, awaits_provision=True)
     return AppMachine(name, None, "its proxy does not report")
 
 
@@ -51,7 +51,7 @@ def check_workers(facts: HealthFacts) -> Iterator[Finding]:
     for machine in machines:
         name, report = machine.name, machine.report
         if report is None:
-            if expected and not (machine.is_older and is_changing):
+            if expected and not (machine.awaits_provision and is_changing):
                 text = f"the state of the workers on {name} is unknown: {machine.why_unknown}"
                 yield lacks.WorkersUnseen.build_finding(text, name)
             continue

@@ -58,7 +58,7 @@ def build_headline(status: Status | None, alerts: Alerts | None, why_unseen: str
         return Headline(DashboardTone.RED, "This node has not seen the cluster yet", _ELSEWHERE)
     if not is_status_fresh(status):
         return Headline(DashboardTone.RED, "This node's information is out of date", _ELSEWHERE)
-    title, detail = _CUSTOMERS[status.customers or CustomerVerdict.UNKNOWN], add_full_stop(status.headline)
+    title, detail = _CUSTOMERS[status.customers], add_full_stop(status.headline)
     unseen = "" if alerts else f"The alerts can't be shown: {why_unseen}."
     levels = {each.level for each in list_open_alerts(alerts)}
     if status.customers in (CustomerVerdict.HURT, CustomerVerdict.STOPPED):

@@ -197,7 +197,7 @@ def render_parts(facts: DashboardFacts, rights: ViewerRights) -> RenderedView:
 
 def _list_shown_findings(status: Status | None, rights: ViewerRights) -> list[Finding]:
     """Return one finding for each cause, as `flightmode status` does.  Hidden texts can't be joined."""
-    found = list(status.findings or ()) if status else []
+    found = list(status.findings) if status else []
     return fold_findings(found) if rights.names else found
 
 
@@ -209,7 +209,7 @@ def _add_reported_findings(status: Status | None, flight: FlightFacts | None, ri
     added = [strip_finding(each) for each in found if rights.owner]
     is_pending = all(finding.pending for finding in found)
     headline = describe_attention(status.writes, is_pending=is_pending) if status.green else status.headline
-    return replace(status, findings=(*(status.findings or ()), *added), green=False, headline=headline)
+    return replace(status, findings=(*status.findings, *added), green=False, headline=headline)
 
 
 def _collect_flight_facts(facts: DashboardFacts) -> FlightFacts | None:

@@ -46,8 +46,7 @@ def build_snapshot(view: View, now_s: float, wall_s: float, evidence: CustomerEv
         writes=status.writes,
         nodes=tuple(NodeSnapshot(e.name, e.heard, e.silent_s, e.version, e.job) for e in status.nodes),
         findings=tuple(
-            Finding(each.code, each.level, each.what, each.remedy, each.node, each.hurts)
-            for each in status.findings or ()
+            Finding(each.code, each.level, each.what, each.remedy, each.node, each.hurts) for each in status.findings
         ),
         requests=tuple(each.kind for each in status.requests),
         entries=_snapshot_entries(evidence),

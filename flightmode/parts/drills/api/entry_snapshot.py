@@ -20,7 +20,7 @@ def snapshot_entries(evidence: CustomerEvidence) -> Iterator[DrillEntrySnapshot]
         report = site.reports.get(each.name)
         obstacle = "" if report is None else report.fault_obstacle
         if obstacle is None:
-            obstacle = "its entry runs an older release"
+            obstacle = "its entry has not reported on its fault runner"
         holds = site.seen.floating.holder == each.name
         is_bypassed, after_s = (_is_entry_bypassed(site, machine), _traffic_shift_delay_s(site, machine))
         yield DrillEntrySnapshot(each.name, each.state, each.in_dns, obstacle, holds, is_bypassed, after_s)

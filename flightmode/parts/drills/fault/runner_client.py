@@ -9,7 +9,7 @@ from typing import Any, Final
 from flightmode.errors import FaultRefused, FaultUnknown
 from flightmode.model.drills.drill_fault import SOCKET_VARIABLE, DrillFaultKind, FaultOrder, Obstacles
 
-_NO_RUNNER: Final = "it has no fault runner; `flightmode upgrade` installs one"
+_NO_RUNNER: Final = "it has no fault runner; `flightmode provision` installs one"
 _PATIENCE_S: Final = 30.0
 
 

@@ -14,7 +14,6 @@ from flightmode.errors import (
     DrillOutcomeUnknown,
     FlightmodeError,
     NodeUnreachable,
-    RequestRefused,
 )
 from flightmode.model.drills import drill
 from flightmode.model.drills.drill import (
@@ -121,7 +120,7 @@ class DrillClient:
             else:
                 if answer.status == 200:
                     return codec.from_data(kind, answer.body)
-                failures.insert(0, _old_release_error(node) if answer.status == 404 else error_from_response(answer))
+                failures.insert(0, error_from_response(answer))
             self._deprioritize_node(node)
         if not isinstance(failures[0], NodeUnreachable):
             raise failures[0]
@@ -177,7 +176,3 @@ def _refuse_if_overdue(answer: DrillsAnswer) -> None:
     if due_s is not None and answer.wall_s - due_s >= SILENT_S:
         text = f"no steward continues the drill: it is {humanize_duration(answer.wall_s - due_s)} overdue"
         raise DrillOutcomeUnknown(text, hint="flightmode explain FM688")
-
-
-def _old_release_error(node: str) -> FlightmodeError:
-    return RequestRefused(f"{node} runs a release that has no drills", hint="flightmode upgrade")

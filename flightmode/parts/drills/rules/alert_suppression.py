@@ -67,7 +67,7 @@ class _Effect:
 
 def drop_drill_findings(status: Status, drills: DrillsRecord | None, wall_s: float) -> Status:
     """Return the status without the findings that a drill explains."""
-    if drills is None or status.findings is None:
+    if drills is None:
         return status
     if _is_cut_off_target(status, drills, wall_s):
         # It sees nothing, and the other nodes alert if something is wrong.

@@ -313,7 +313,7 @@ class PublicUrlCheck:
             yield _failure(
                 f"{name} points to {address}, whose answer did not come from an entry. If that is a CDN or a load "
                 f"balancer, make it forward to {', '.join(self.site.probed_addresses)}. Otherwise, point the domain "
-                "at those addresses. If the entries have an older release, first run `flightmode upgrade`"
+                "at those addresses"
             )
             return
         is_listed = set(cloudflare.NETWORKS) <= set(trusted)

@@ -6,7 +6,7 @@ use flightmode_wire::client::Parse;
 use flightmode_wire::server::TxStatus;
 
 use super::client_messages::LexerSettings;
-use super::{ReleaseMode, Session, list_startup_values};
+use super::{ReleaseMode, Session};
 use crate::guc::{ReportedParameters, SettingValues, Settings};
 
 /// The state of an idle session. The caller transfers the prepared statements, because it has their
@@ -45,13 +45,10 @@ impl Session {
     /// Restores a session in the new process, with the client's prepared `statements`.
     pub fn from_saved<'a>(
         mode: ReleaseMode,
-        mut carried: SavedSession,
+        carried: SavedSession,
         statements: impl IntoIterator<Item = Parse<'a>>,
     ) -> Self {
         let mut session = Self::new(mode, SettingValues::new());
-        // An older process has no such list.
-        carried.settings.extend(list_startup_values(&carried.start));
-        carried.start.extend(list_startup_values(&carried.start));
         session.settings = Settings::from_takeover(carried.start, carried.settings);
         session.told = ReportedParameters::new(carried.told);
         session.reported = Rc::new(carried.reported);

@@ -38,7 +38,7 @@ def told_after(seconds: float, *findings: Finding) -> list[tuple[str, AlertLevel
 def blind_for(seconds: float) -> Status:
     """Return the status of a witness that lost both database hosts, and so etcd, `seconds` ago."""
     lost = (finding(lacks.PrimaryLost.code),)
-    return Status(store_reachable=False, store_age_s=seconds, findings=lost)
+    return Status(store_reachable=False, store_age_s=seconds, customers="stopped", findings=lost)
 
 
 def test_a_green_cluster_is_silent() -> None:

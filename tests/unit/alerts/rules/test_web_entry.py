@@ -17,7 +17,7 @@ def status_of(shop: Shop) -> Status:
 
 def messages(watch: Watch, shop: Shop, for_s: int, every_s: int = 5) -> list[AlertText]:
     status = status_of(shop)
-    findings = status.findings or ()
+    findings = status.findings
     return watch.sees(str(status.customers), *findings, for_s=for_s, every_s=every_s)
 
 

@@ -196,6 +196,7 @@ def test_only_a_bucket_that_was_seen_to_keep_old_versions_for_ever_is_a_warning(
     assert found.keeps_versions_forever is is_forever
     assert BucketProtectionTest(CONFIG, "", 1.0).keeps_versions_forever() is is_forever
     in_check = check_storage_key_rights(StorageTrial(True, found))
-    in_preflight = check_stolen_key_risk({"newest_wall_s": NOW, "keeps_versions_forever": is_forever})
+    answer = {"newest_wall_s": NOW, "destroyable": "unknown", "destroyable_reason": "it was not tried"}
+    in_preflight = check_stolen_key_risk(answer | {"keeps_versions_forever": is_forever})
     for findings in (in_check, in_preflight):
         assert any("never deletes old versions" in finding.what for finding in findings) == bool(is_forever)

@@ -150,7 +150,7 @@ def test_a_bad_release_goes_back_unless_the_file_forbids_it(alerts: str, *, at_h
 
 
 def test_errors_are_linked_to_their_deploy() -> None:
-    findings = build_status(ReleasesRecord(watch=WATCH), FAILING).findings or ()
+    findings = build_status(ReleasesRecord(watch=WATCH), FAILING).findings
     (finding,) = (finding for finding in findings if finding.code == "FM875")
     assert "the deploy of r2" in finding.what
     assert finding.remedy == "flightmode rollback"
@@ -184,12 +184,12 @@ def test_an_alarm_names_the_way_forward_while_the_previous_release_fails() -> No
 def test_a_trial_that_a_catch_up_has_finished_has_gone_back() -> None:
     order = replace(WENT_BACK.order, request=replace(WENT_BACK.order.request, release="r1"))
     record = ReleasesRecord(deploys=DeployRecord(history=("r1",)), outcomes=(replace(WENT_FORWARD, order=order),))
-    assert {finding.code for finding in build_status(record).findings or ()} & {"FM876", "FM877"} == {"FM876"}
+    assert {finding.code for finding in build_status(record).findings} & {"FM876", "FM877"} == {"FM876"}
 
 
 def test_a_failed_trial_s_finding_quotes_none_of_the_application_s_output() -> None:
     trial = replace(WENT_FORWARD, error=OrderError("FM1", "r1 is not healthy on web2:\nKeyError: 'password'"))
-    findings = build_status(ReleasesRecord(outcomes=(trial,))).findings or ()
+    findings = build_status(ReleasesRecord(outcomes=(trial,))).findings
     (finding,) = (finding for finding in findings if finding.code == "FM877")
     assert "; r1 is not healthy on web2; " in finding.what
     assert "password" not in repr(finding)

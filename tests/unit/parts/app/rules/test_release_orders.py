@@ -154,7 +154,7 @@ def list_findings(record: ReleasesRecord, fra: str) -> list[str]:
     heard = (Heard("ams", 0, ProxyTraffic(app=AppReport("b"))), Heard("fra", 0, ProxyTraffic(app=AppReport(fra))))
     about = view("wit")
     status = build_cluster_status(about, None, about.now_s, CustomerEvidence(EXPECTED, 99, heard, releases=record))
-    return [finding.what for finding in status.findings or () if finding.code == "FM867"]
+    return [finding.what for finding in status.findings if finding.code == "FM867"]
 
 
 def test_the_third_failed_catch_up_is_a_finding_until_the_machine_has_the_release() -> None:
