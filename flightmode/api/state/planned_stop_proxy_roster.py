@@ -17,7 +17,7 @@ def build_proxy_roster(evidence: CustomerEvidence, said: Mapping[tuple[str, str]
     machines = {each.proxy for each in live}
     if evidence.listened_s < SILENT_S:
         machines |= {name for name, _ in evidence.expected.apps}
-    able = {(name, it.process) for name, it in reports if it.confirms_stops and not it.leaving}
+    able = {(name, it.process) for name, it in reports if not it.leaving}
     return ProxyRoster(
         tuple((name, said.get((name, process))) for name, process in sorted(able)),
         complete=len(able) == len(reports) and machines <= {name for name, _ in able},

@@ -64,8 +64,7 @@ def summarize_backups(
     spans = restorable_spans((*abandoned_backups, *live_backups), branches)
     live_spans = [span for span in spans if not span.abandoned]
 
-    # An older release, which reports no lineage, finishes a request before the backup's WAL is stored.
-    # The command that waits for the request must still see the new backup, so that list is not filtered.
+    # Only a lineage tells which backups are usable.
     listed_backups = live_backups
     if wal_report is not None and wal_report.lineage is not None:
         listed_backups = usable_backups(wal_report.lineage.live_branch, live_backups)

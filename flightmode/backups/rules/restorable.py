@@ -191,8 +191,8 @@ def reported_branches(wal_report: WalReport, backups: Sequence[BaseBackup]) -> t
     if wal_report.lineage is not None:
         return wal_report.lineage.branches
 
-    # An older release reports only the live branch, without its history. It also lists only backups
-    # of that branch, so any history that passes through all of them will do.
+    # A report without lineage has only the live branch, without its history. The backups that were
+    # stored with it are all of that branch, so any history that passes through all of them will do.
     stop_by_timeline = {backup.timeline: backup.stop for backup in backups}
     switches = tuple(TimelineSwitch(timeline, stop) for timeline, stop in sorted(stop_by_timeline.items()))
     history = TimelineHistory(max(stop_by_timeline, default=0) + 1, switches)

@@ -10,7 +10,7 @@ SECOND_DUTY: Final = "second-storage"
 """The duty that publishes a `SecondStorageReport`."""
 
 BackupsAnswer = Mapping[str, Any]
-"""The JSON of GET /backups.  An older release lacks `second` and `place`."""
+"""The JSON of GET /backups."""
 
 
 class ListedBackup(TypedDict):

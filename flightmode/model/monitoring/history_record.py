@@ -21,7 +21,7 @@ UPTIME_KEPT_DAYS: Final = 400
 """How long all that `UptimePage` has is kept."""
 
 PATH: Final = "/record"
-"""GET with `from`, `to` (Unix time) and `after`: a `HistoryPage`.  An older node answers 404."""
+"""GET with `from`, `to` (Unix time) and `after`: a `HistoryPage`."""
 SAMPLES_PATH: Final = "/record/samples"
 """GET with `from`, `to` and `after`: `SamplesPage`."""
 SERIES_PATH: Final = "/record/series"

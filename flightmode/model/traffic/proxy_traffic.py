@@ -52,7 +52,7 @@ class PoolQueue:
     why: str = ""
     """Why the last login to a server failed."""
     busy_servers: int = 0
-    """How many servers other clients hold; 0 if nobody waits, or in the report of an older release."""
+    """How many servers other clients hold; 0 if nobody waits."""
     server_pids: tuple[int, ...] = ()
     """The pool's sessions on the primary.  They are only listed with `busy_servers`."""
 
@@ -176,12 +176,12 @@ class ProxyTraffic:
     leaving: bool = False
     """Whether this is the last report of a proxy that was told to stop."""
     confirms_stops: bool = False
-    """Whether this proxy confirms a planned stop of the primary, so the leader waits for it."""
+    """Always set.  A leader of 0.3.0 or ce759504 waits only for such a proxy in a planned stop."""
     totals: TrafficTotals | None = None
-    """For the nodes' records.  None: an older release."""
+    """For the nodes' records."""
     app: AppReport | None = None
-    """The machine's release and workers.  None: an older Flightmode, or no application."""
+    """The machine's release and workers.  None: it knows of no application."""
     server_library: ServerLibraryUse | None = None
     """Where it lacks the library.  None in its last report."""
     system: SystemUpdates | None = None
-    """The machine's pending updates.  None: an older release, a node, or not checked yet."""
+    """The machine's pending updates.  None: a node, or not checked yet."""

@@ -488,7 +488,7 @@ class EntryReport:
     hook_problem: str = ""
     """Why the last call of the anycast hook failed."""
     totals: TrafficTotals | None = None
-    """The customers' requests, for the nodes' records.  None: an older release."""
+    """The customers' requests, for the nodes' records.  None: not counted yet."""
     fault_obstacle: str | None = None
     """Why it can't make a drill's fault.  Empty: it can.  None: the report does not say."""
     fault_made: str = ""
@@ -505,4 +505,4 @@ class EntryReport:
     refused_others: int | None = None
     """The last minute's 503s, without those of the program that got most.  None: the access log doesn't tell."""
     answers: EntryAnswers | None = None
-    """What each machine's application has answered to this entry's customers.  None: an older release."""
+    """What each machine's application has answered to this entry's customers.  None: not counted yet."""

@@ -43,7 +43,7 @@ class HbaFile:
 
     def are_rules_checked(self) -> bool:
         """Whether PostgreSQL has accepted or rejected the configured rules."""
-        # A server that has run since an older release lacks one of our own rules.
+        # A file that was damaged or replaced by hand lacks our own rules, and must be written again.
         is_current = not path_exists(self.path) or settings.READERS in self._read_text()
         return bool(self.refused) or (is_current and self._read_accepted_rules() == self.config.hba)
 

@@ -10,7 +10,7 @@ from flightmode.model.traffic.proxy_stop_confirmations import SILENT_S, StopAnno
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 
 STOP = StopAnnouncement(term=4, revision=100)
-NEW = ProxyTraffic("p1", confirms_stops=True)
+NEW = ProxyTraffic("p1")
 IDLE = StopConfirmation("p1", 4, 100, idle=True)
 
 
@@ -57,8 +57,6 @@ def test_a_word_about_another_stop_or_from_another_proxy_does_not_count(machine:
     "other",
     [
         Heard("shop", 0.0),
-        Heard("shop", 0.0, ProxyTraffic("p2")),
-        Heard("web", 0.0, ProxyTraffic("p2")),
         Heard("web", 0.0, replace(NEW, process="p2", leaving=True)),
     ],
 )

@@ -12,7 +12,7 @@ from flightmode.process import durable_write
 from tests.unit.postgres.sample_node import CONFIG
 
 
-def test_a_running_server_gets_the_rule_that_an_older_release_lacked(tmp_path: Path) -> None:
+def test_a_running_server_gets_back_a_rule_that_its_file_has_lost(tmp_path: Path) -> None:
     access = HbaFile(replace(CONFIG, data_dir=tmp_path))
     lines = settings.render_hba(access.config, admit=True).splitlines(keepends=True)
     access.path.write_text("".join(lines))
@@ -22,7 +22,7 @@ def test_a_running_server_gets_the_rule_that_an_older_release_lacked(tmp_path: P
 
 
 def test_the_map_of_users_comes_with_the_rules_that_need_it(tmp_path: Path) -> None:
-    """A server of an older release can be closed to clients before its rules are looked at."""
+    """A server can be closed to clients before its rules are looked at."""
     access = HbaFile(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
     access.write(admit=False)
     assert settings.RESTORER in (tmp_path / settings.IDENT).read_text()
