@@ -409,7 +409,9 @@ async def test_an_older_cluster_is_refused_and_follows_the_printed_steps() -> No
             refusal = me.types(verb, "--config", str(me.toml))
             assert (refusal.status, "FM808" in refusal.out) == (ClusterTooOld.exit_status, True)
             assert describe_installation(me) == before
-        to_oldest, to_checkout = re.findall(r"^ +\d+\. (.*)", refusal.out, re.MULTILINE)
+        to_oldest, for_old_clients, to_checkout = re.findall(r"^ +\d+\. (.*)", refusal.out, re.MULTILINE)
+        # These clients can move to the new proxy, so that step does not apply.
+        assert for_old_clients.startswith(f"If an old proxy still has clients on {APP}")
 
         def follow_steps() -> None:
             take_printed_step(me, to_oldest)
