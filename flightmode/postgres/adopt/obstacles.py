@@ -154,7 +154,7 @@ def _refuse_mounts_and_links(found: _AdoptionFacts) -> Iterator[tuple[str, str]]
     if fixed is not None:
         yield f"it {fixed}", sh(t"findmnt -T {found.data_dir}")
     spaces = found.data_dir / "pg_tblspc"
-    if spaces.is_dir() and any(spaces.iterdir()):
+    if path_exists(spaces) and any(spaces.iterdir()):
         yield ("it has tablespaces, which a copy beside it would share", sh(t"ls -l {spaces}"))
     wal = found.data_dir / "pg_wal"
     if wal.is_symlink():

@@ -60,7 +60,7 @@ def restore_saved_segments(data_dir: Path, history: TimelineHistory, segment_byt
     Later WAL is what the rewind undoes, and recovery MUST NOT find it.
     """
     place, count = saved_wal_dir(data_dir), 0
-    for kept in sorted(place.iterdir()) if place.is_dir() else ():
+    for kept in sorted(place.iterdir()) if path_exists(place) else ():
         first = _wal_dir(data_dir) / kept.name
         if not path_exists(first) and _ends_before_fork(kept.name, history, segment_bytes):
             kept.rename(first)

@@ -27,7 +27,7 @@ _OURS: Final = re.compile(r"/flightmode-[0-9a-f]{16}$")
 def read_tablespace_dirs(data_dir: Path) -> dict[str, Path]:
     """Return each tablespace's directory, by OID."""
     room = data_dir / _LINKS
-    found = sorted(room.iterdir()) if room.is_dir() else ()
+    found = sorted(room.iterdir()) if path_exists(room) else ()
     return {each.name: each.readlink() for each in found if each.is_symlink()}
 
 

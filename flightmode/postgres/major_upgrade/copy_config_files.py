@@ -44,7 +44,7 @@ def _copy_recursively(config: PostgresConfig, source: Path, target: Path) -> Non
         target.mkdir(0o700, exist_ok=True)
         for each in source.iterdir():
             _copy_recursively(config, each, target / each.name)
-    elif source.is_file():
+    elif path_exists(source) and source.is_file():
         durable_file_operations.copy(source, target)
     else:
         return

@@ -155,7 +155,7 @@ def _link_relation_files(old: Path, new: Path, relations: set[str]) -> None:
 
     They may be other files than the primary's: free space maps and empty pages are not in the WAL.
     """
-    here = {path.name for path in old.iterdir()} if old.is_dir() else set()
+    here = {path.name for path in old.iterdir()} if path_exists(old) else set()
     if missing := relations - here:
         raise StandbyDiffers(f"this standby lacks the file {old / min(missing)}")
     for name in here:
