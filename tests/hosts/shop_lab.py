@@ -98,8 +98,9 @@ def running(site: Shop) -> list[str]:
 def make_wheels_layer(python: str = "3.11", more: tuple[str, ...] = ()) -> Path:
     """Return a layer with uv, the shop's requirements and `more`, where pip and uv find them."""
     lines = (EXAMPLE / "requirements.txt").read_text().splitlines()
-    # redis-py needs async-timeout on Debian 12's Python, and pip judges that by its own Python.
-    wanted = ["uv", "setuptools", "async-timeout", *more, *(line for line in lines if line[:1].isalpha())]
+    # redis-py and psycopg need these on older Pythons, and pip judges that by its own Python.
+    backports = ("async-timeout", "typing-extensions")
+    wanted = ["uv", "setuptools", *backports, *more, *(line for line in lines if line[:1].isalpha())]
     pins = (CHECKOUT / "requirements" / "constraints.txt").read_text()
     # Django 6 does not run on Debian 12's Python.
     pins = re.sub(r"(?mi)^django==.*", OLD_DJANGO, pins) if python == "3.11" else pins
