@@ -230,5 +230,5 @@ def fetch_tool_wheels() -> Path:
 
 def _download_tools(wanted: tuple[list[str], ...], draft: Path) -> None:
     for each in wanted:
-        options = ("-q", "--only-binary=:all:", "--no-deps", f"--dest={draft}")
+        options = ("-q", "--only-binary=:all:", "--no-deps", "--python-version=3.11", f"--dest={draft}")
         run(sys.executable, "-m", "pip", "download", *options, *each)

@@ -8,16 +8,18 @@ from pathlib import Path
 from hosts.image import CACHE, made_once
 
 PROGRAMS = Path(__file__).with_name("old_libraries")
+OLD_PYTHON = "/usr/bin/python3"
+"""Debian's, which is as old as these libraries."""
 
 
 def install_pins(pins: list[str]) -> Path:
     """Return a directory with exactly these packages."""
 
     def install(draft: Path) -> None:
-        options = ("-q", "--no-deps", f"--python={sys.executable}", f"--target={draft}")
+        options = ("-q", "--no-deps", f"--python={OLD_PYTHON}", f"--target={draft}")
         subprocess.run([sys.executable, "-m", "uv", "pip", "install", *options, *pins], check=True)
 
-    digest = hashlib.sha256(str((pins, sys.version)).encode()).hexdigest()
+    digest = hashlib.sha256(str((pins, OLD_PYTHON)).encode()).hexdigest()
     return made_once(CACHE, f"old-libraries-{digest[:8]}", install)
 
 

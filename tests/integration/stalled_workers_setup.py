@@ -22,7 +22,7 @@ from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
 from flightmode.parts.cache.provision.credentials import account_password
 from tests.integration.cache_server import run_cache_server
-from tests.integration.old_libraries_setup import install_old_libraries
+from tests.integration.old_libraries_setup import OLD_PYTHON, install_old_libraries
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
@@ -94,7 +94,7 @@ class Machine:
     def use_old_libraries(self) -> None:
         packages = install_old_libraries()
         self.variables["PYTHONPATH"] += f"{os.pathsep}{packages}"
-        self.python.append("-S")
+        self.python = [OLD_PYTHON, "-S"]
 
     def start_worker(self, command: str) -> None:
         (self.home / "shop.py").write_text(SHOPS[command.split()[0].removesuffix(".cli")])

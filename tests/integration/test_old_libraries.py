@@ -6,7 +6,6 @@ A library may swallow a refusal.  So the server's ACL LOG judges too.
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -18,7 +17,7 @@ from bench.harness.ports import free_port
 from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
 from flightmode.parts.cache.provision.credentials import account_password
 from tests.integration.cache_server import CacheServer, run_cache_server
-from tests.integration.old_libraries_setup import PROGRAMS, install_old_libraries, install_pins
+from tests.integration.old_libraries_setup import OLD_PYTHON, PROGRAMS, install_old_libraries, install_pins
 from tests.integration.server_dirs import room
 from tests.wait import until_blocking
 
@@ -48,7 +47,7 @@ def server() -> Iterator[CacheServer]:
 @contextmanager
 def run_module(command: str, home: Path, variables: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
     """With -S, it can't import the tests' newer packages."""
-    argv = [sys.executable, "-S", "-m", *command.split()]
+    argv = [OLD_PYTHON, "-S", "-m", *command.split()]
     with subprocess.Popen(argv, cwd=home, env=variables, start_new_session=True) as process:
         try:
             yield process
