@@ -6,7 +6,7 @@ fence locks its own.
 
 from typing import Final
 
-AGENT_KEEPS_MB: Final = 160
+AGENT_KEEPS_MB: Final = 184
 """For the agent's unit, which includes its API."""
 ETCD_KEEPS_MB: Final = 96
 
