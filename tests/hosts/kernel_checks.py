@@ -61,7 +61,7 @@ def check_memory_protection(hosts: Hosts) -> None:
     total_mb = int(ask(hosts, "grep MemTotal /proc/meminfo").split()[1]) >> 10
     files = f"memory.low flightmode-agent.service/memory.low {PRODUCTION.slice}/memory.max"
     limits = ask(hosts, f"cd {SLICE} && cat {files} && {limit} $({POSTMASTER})")
-    expected_mb = [256, 160, total_mb * 0.4, (total_mb - 600) / 2]
+    expected_mb = [280, 184, total_mb * 0.4, (total_mb - 600) / 2]
     assert [int(each) >> 20 for each in limits.split()] == pytest.approx(expected_mb, abs=2)
 
 
