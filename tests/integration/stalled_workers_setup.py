@@ -37,6 +37,10 @@ def work(name):
         time.sleep(0.1)
     if name == "pipe":
         os.read(os.pipe()[0], 1)
+    if name == "wakeup":
+        reader, writer = os.pipe()
+        os.set_blocking(writer, False)
+        os.read(reader, 1)
     if name == "fifo":
         os.mkfifo("fifo")
         os.read(os.open("fifo", os.O_RDWR), 1)

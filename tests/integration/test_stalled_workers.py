@@ -105,7 +105,7 @@ def test_a_long_task_that_only_sleeps_is_left_alone(machine: Machine, command: s
     machine.wait_for("9.done")
 
 
-@pytest.mark.parametrize("task", ["pipe", "fifo", "inherited", "helper"])
+@pytest.mark.parametrize("task", ["pipe", "wakeup", "fifo", "inherited", "helper"])
 def test_a_task_that_waits_on_a_pipe_gets_no_signal(machine: Machine, task: str) -> None:
     if task == "inherited":
         machine.variables["INHERITS"] = "1"

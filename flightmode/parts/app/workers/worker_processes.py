@@ -132,14 +132,30 @@ def _can_only_wait_for_pool(child_pid: int, main_pid: int) -> bool:
     the main process of its siblings' exit, and to which the main process can't write.  None of them has a name.
     """
     try:
-        readable = {end.pipe for end in _list_pipe_ends(child_pid) if _can_block_reader(end)}
+        child_ends = _list_pipe_ends(child_pid)
+        readable = {end.pipe for end in child_ends if _can_block_reader(end)}
         main_ends = [end for end in _list_pipe_ends(main_pid) if end.is_anonymous]
     except OSError:
         return False
     main_writers = [end for end in main_ends if end.access_mode != os.O_RDONLY]
     task_pipes = {end.pipe for end in main_writers if not end.is_blocking}
     exit_pipes = {end.pipe for end in main_ends} - {end.pipe for end in main_writers}
-    return bool(readable & task_pipes) and readable <= task_pipes | exit_pipes
+    abandoned_pipes = _find_abandoned_task_pipes(child_ends, {end.pipe for end in main_ends})
+    return bool(readable & task_pipes) and readable <= task_pipes | exit_pipes | abandoned_pipes
+
+
+def _find_abandoned_task_pipes(child_ends: list[_PipeEnd], main_pipes: set[tuple[int, int]]) -> set[tuple[int, int]]:
+    """Return the task pipes of replaced siblings.  The main process closes them, but an older child keeps both ends.
+
+    Each comes with a pipe for results, which blocks only the writer.  Without that, it may be a task's own.
+    """
+    modes: dict[tuple[int, int], set[tuple[int, bool]]] = {}
+    for end in child_ends:
+        if end.is_anonymous and end.pipe not in main_pipes:
+            modes.setdefault(end.pipe, set()).add((end.access_mode, end.is_blocking))
+    for_tasks = {pipe for pipe in modes if modes[pipe] == {(os.O_RDONLY, True), (os.O_WRONLY, False)}}
+    for_results = {pipe for pipe in modes if modes[pipe] == {(os.O_RDONLY, False), (os.O_WRONLY, True)}}
+    return for_tasks if len(for_tasks) == len(for_results) else set()
 
 
 def _can_block_reader(end: _PipeEnd) -> bool:
