@@ -1,6 +1,6 @@
 """Puts a Django request back into the state in which it arrived."""
 
-from io import BytesIO
+from io import SEEK_END, SEEK_SET, BytesIO
 from typing import Any
 
 
@@ -41,6 +41,19 @@ class _RecordedBody:
     def readline(self, size: int | None = -1, /) -> bytes:
         start = self._seen.readline(size)
         return start if start.endswith(b"\n") else self._complete(start, self._source.readline, size)
+
+    def seekable(self) -> bool:
+        """Django measures a body that it can seek, and so refuses a large one that has no Content-Length."""
+        return bool(self._source.seekable())
+
+    def seek(self, offset: int, whence: int = SEEK_SET, /) -> int:
+        """Serve that measurement, which goes to the end and back before any read.  The source keeps its position."""
+        if whence != SEEK_END:
+            return self._seen.seek(offset, whence)
+        position = self._source.tell()
+        end: int = self._source.seek(offset, SEEK_END)
+        self._source.seek(position)
+        return end
 
     def rewind(self) -> None:
         self._seen.seek(0)

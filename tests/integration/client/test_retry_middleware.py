@@ -234,6 +234,15 @@ async def test_a_large_upload_arrives_whole_but_is_not_repeated(visit):
     assert (await visit("atomic", ["write", "fail"], data=upload(body))).outcome == (500, 1, 0)
 
 
+@pytest.mark.parametrize("visit", ["asgi"], indirect=True)
+async def test_django_still_refuses_a_large_body_without_a_length(visit):
+    async def send_chunks():
+        for _ in range(3):
+            yield bytes(2**20)
+
+    assert (await visit("atomic", ["write"], data=send_chunks())).outcome == (400, 1, 0)
+
+
 async def test_an_ordinary_request_gets_no_sql_of_the_middleware(visit, server):
     start = server.log.stat().st_size
     await visit("atomic", ["SELECT 1", "write"])
