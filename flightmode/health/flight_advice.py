@@ -42,7 +42,7 @@ def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[Finding, .
     if backups is None or backups["newest_wall_s"] is None:
         return ()
     answer = next((x for x in BackupsDestroyable if x == backups.get("destroyable")), BackupsDestroyable.UNKNOWN)
-    risk = judge_key_risk(answer, backups["destroyable_reason"])
+    risk = judge_key_risk(answer, backups.get("destroyable_reason", "its daily trial has not reported"))
     return (
         risk,
         *advise_on_old_versions(backups.get("keeps_versions_forever")),

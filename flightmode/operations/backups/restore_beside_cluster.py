@@ -29,6 +29,7 @@ from flightmode.operations.backups.fetch_later_wal import LaterWal, read_catalog
 from flightmode.operations.backups.restore_tables import copy_restored_tables
 from flightmode.operations.backups.skip_later_ids import LaterIds
 from flightmode.operations.local.progress_events import Report
+from flightmode.path_exists import path_exists
 from flightmode.polling import Poll
 from flightmode.postgres.restore.point_of_no_return import PointOfNoReturn
 from flightmode.postgres.restore.scratch_server import ScratchServer
@@ -294,7 +295,7 @@ class NodeRestore:
         end = written.position // size
         last = expected_segments(written.history, max(end - AT_ONCE, since // size), end, size)
         beside = (self.server.wal / each.file_name(size) for each in last)
-        return names | {each.name for each in beside if each.exists()}
+        return names | {path.name for path in beside if path_exists(path)}
 
     async def _wait_until_archived(self, segments: set[str], wall_s: float | None) -> None:
         """Wait until the steward has archived these segments.

@@ -22,6 +22,7 @@ from flightmode.operations.backups.choose_stanza import StanzaChooser
 from flightmode.operations.backups.parse_time import local_zone
 from flightmode.operations.backups.restore_beside_cluster import NodeRestore
 from flightmode.operations.backups.skip_later_ids import repair_unlogged_sequences
+from flightmode.path_exists import path_exists
 from flightmode.postgres.datadir.system_identifier import change_system_identifier
 from flightmode.postgres.settings import STARTED, PostgresConfig
 from flightmode.postgres.system import durable_file_operations
@@ -153,7 +154,7 @@ def _find_earlier_restore(choosing: StanzaChooser, wall_s: float | None) -> Rest
     """
     *ancestors, birth = choosing.stanzas.read_local_ancestry()
     data_dir = choosing.stanzas.data_dir
-    if birth.restored_wall_s is None or (data_dir / STARTED).exists():
+    if birth.restored_wall_s is None or path_exists(data_dir / STARTED):
         return None
     source = ancestors[-1].stanza
     if birth.asked_wall_s != wall_s or choosing.named not in (None, source):

@@ -72,7 +72,7 @@ def test_an_upgrade_that_has_nobody_to_ask_says_so_before_it_makes_anything(
     for words in (["--plan"], []):
         toml = home / "flightmode.toml"
         ran = flightmode(capsys, "upgrade", *words, "--config", toml, "--json")
-        assert (ran.status, ran.error["code"]) == (69, "FM520")
+        assert (ran.status, ran.error["code"]) == (69, "FM801")
         assert not cache.exists()
 
 

@@ -166,4 +166,4 @@ async def test_without_a_runner_every_fault_is_refused(machine: Machine, monkeyp
         await local_fault_client().inject_fault(link("a"))
     monkeypatch.delenv(SOCKET_VARIABLE)
     obstacles = await local_fault_client().find_obstacles()
-    assert all("`flightmode upgrade`" in obstacles[each] for each in DrillFaultKind)
+    assert all("`flightmode provision`" in obstacles[each] for each in DrillFaultKind)
