@@ -140,3 +140,6 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def _write_to_self(self) -> None:
         """There is no other thread to be woken by."""
+
+    def _asyncgen_finalizer_hook(self, _generator: object) -> None:
+        """Leave an abandoned generator unclosed: the moment of its collection must not change a run."""
