@@ -1,4 +1,4 @@
-"""The version of Flightmode, as PEP 440 writes it.  docs/development/releasing.md has the rules.
+"""The version of Flightmode, as PEP 440 writes it.  contributing/releasing.md has the rules.
 
 A release is `0.2.0`.  Any other build is `0.2.0.dev202612261915+g67b7881a`: the next release, the
 commit's time in UTC, and the commit.  A shallow clone and `git archive` know both, and they know

@@ -2,7 +2,7 @@
 
     sudo ./dev bench overload [--beside COMMIT] [--servers threads,sync,uvicorn] [--cases script,leak,…] [--seconds 10]
 
-docs/development/benches.md has the method.  The status is 1 if this checkout misses a goal.
+contributing/benches.md has the method.  The status is 1 if this checkout misses a goal.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Backups: WAL archiving, base backups, point-in-time recovery and restore rehearsals.
 
 pgBackRest stores the files.  This package decides what to store, restore and expire, by the invariants
-B1 to B9 of docs/development/invariants.md, which the simulator checks.  All but the restores run in the
+B1 to B9 of contributing/invariants.md, which the simulator checks.  All but the restores run in the
 steward, as duties: tasks that it repeats every few seconds.
 
 The flow

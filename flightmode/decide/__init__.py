@@ -5,7 +5,7 @@ The node's memory is a value that comes in with the view and goes out with the d
 code runs in production, in the simulator and in `flightmode check-journal`. A decision depends on the
 current state, not on past events, so any action may be lost or repeated.
 
-docs/development/invariants.md defines the numbered rules (S1-S15, I1-I10).
+contributing/invariants.md defines the numbered rules (S1-S15, I1-I10).
 """
 
 from typing import assert_never

@@ -1,4 +1,4 @@
-"""The optional parts.  docs/development/changes.md says how one adds itself to the core."""
+"""The optional parts.  contributing/changes.md says how one adds itself to the core."""
 
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final

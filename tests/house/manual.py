@@ -21,6 +21,7 @@ ROOT = Path(__file__).parents[2]
 LINK = re.compile(r"\[((?:[^\[\]]|\[[^\[\]]*\])*)\]\((?!https?:|mailto:|#)([^)#\s]+)(#[^)\s]+)?\)")
 LISTED = re.compile(r"^- " + LINK.pattern, re.MULTILINE)
 PYTHON_MARKDOWN_INDENT = 4
+NOT_IN_THE_SITE = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
 
 Navigation = list["str | dict[str, str | Navigation]"]
 
@@ -30,10 +31,10 @@ class BrokenManual(Exception):
 
 
 def locate_files(root: Path) -> dict[Path, str]:
-    """Map each page and picture to its path in the site.  The repository's README stays out."""
+    """Map each page and picture to its path in the site.  The README and contributors' pages stay out."""
     docs = root / "docs"
     inside = [*docs.rglob("*.md"), *docs.glob("images/*")]
-    beside = [page for page in root.glob("*.md") if page.name != "README.md"]
+    beside = [page for page in root.glob("*.md") if page.name not in NOT_IN_THE_SITE]
     return {file: str(file.relative_to(docs)) for file in inside} | {
         page: f"project/{page.name.lower()}" for page in beside
     }

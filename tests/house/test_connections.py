@@ -46,7 +46,8 @@ def test_each_program_of_the_superuser_gets_our_options() -> None:
 
 
 def test_no_page_opens_the_superusers_psql_with_the_owners_path() -> None:
-    pages = [*(PRODUCT.parent / "docs").rglob("*.md"), *(PRODUCT / "errors").glob("*.py")]
+    pages = [page for folder in ("docs", "contributing") for page in (PRODUCT.parent / folder).rglob("*.md")]
+    pages += (PRODUCT / "errors").glob("*.py")
     # The tutorial creates the first database, so no other role owns one yet.
     typed = r"runuser -u postgres -- psql(?![^\n`]*(-csearch_path=|CREATE DATABASE))"
     assert [each.name for each in pages if re.search(typed, each.read_text())] == []

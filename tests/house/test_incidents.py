@@ -9,7 +9,7 @@ ROOT = Path(__file__).parents[2]
 ROW = re.compile(r"^\| (\d+) \|.*\| ([^|]+) \|$", re.MULTILINE)
 ROWS = {
     int(number): set(re.findall(r"`(test_\w+)`", tests))
-    for number, tests in ROW.findall((ROOT / "docs/development/known-failures.md").read_text())
+    for number, tests in ROW.findall((ROOT / "contributing/known-failures.md").read_text())
 }
 DEFINED = re.compile(r"^def (test_\w+)", re.MULTILINE)
 WRITTEN = {name for path in (ROOT / "tests/simulation").glob("test_*.py") for name in DEFINED.findall(path.read_text())}

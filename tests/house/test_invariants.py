@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "development" / "invariants.md").read_text()
+PAGE = (ROOT / "contributing" / "invariants.md").read_text()
 NUMBER = re.compile(r"\b[IS](?:1[0-9]|[1-9])\b")
 NAMED = re.compile(r"`([a-z_]+/[a-z_/0-9]+(?:\.py)?)`")
 

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = [*sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("*.md"))]
+PAGES = [*sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("contributing/**/*.md")), *sorted(ROOT.glob("*.md"))]
 LINK = re.compile(r"\]\((?!https?:|#|mailto:)([^)#\s]+)")
 DEFINED = re.compile(r"^\s*(?:async def|def|fn) (\w+)", re.MULTILINE)
 
 
-BAD_DAYS = ROOT / "docs" / "development" / "bad-days.md"
+BAD_DAYS = ROOT / "contributing" / "bad-days.md"
 WITHOUT = "## Shown without real processes"
 ON_REAL_PROCESSES = ("tests/integration", "tests/contract", "tests/hosts")
 
@@ -74,3 +74,8 @@ def test_every_link_to_a_heading_finds_it(page: Path) -> None:
 def test_the_first_link_of_the_readme_is_what_the_product_exists_for() -> None:
     links = re.findall(r"\]\(([^)]+)\)", (ROOT / "README.md").read_text())
     assert links[0] == "docs/how-to/board-a-plane.md"
+
+
+def test_every_page_for_contributors_is_in_their_index() -> None:
+    linked = {ROOT / link for link in LINK.findall((ROOT / "CONTRIBUTING.md").read_text())}
+    assert set(ROOT.glob("contributing/*.md")) - linked == set()

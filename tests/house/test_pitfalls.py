@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/development/proxy-pitfalls.md"
+PAGE = ROOT / "contributing/proxy-pitfalls.md"
 ROW = re.compile(r"^\| (\d+) \|", re.MULTILINE)
 DEFINED = re.compile(r"^\s*(?:async def|def|fn) (?:test_)?pitfall((?:_\d+)+)_[a-z]", re.MULTILINE)
 

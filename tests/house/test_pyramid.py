@@ -55,7 +55,7 @@ def test_the_tests_of_a_release_exist_and_fit_into_its_time() -> None:
 
 
 def test_a_release_upgrades_from_the_last_released_commit() -> None:
-    commits = re.findall(r"(?m)^\| ([0-9a-f]{7,}) \|", (ROOT / "docs/development/releasing.md").read_text())
+    commits = re.findall(r"(?m)^\| ([0-9a-f]{7,}) \|", (ROOT / "contributing/releasing.md").read_text())
     assert commits[-1] == release.LAST_RELEASE
     assert (ROOT / f"tests/house/released/{release.LAST_RELEASE}.txt").exists()
 

@@ -35,7 +35,7 @@ def test_nothing_that_was_retired_is_reused(today: set[str]) -> None:
 
 
 def test_the_manual_names_each_released_commit() -> None:
-    page = (Path(__file__).parents[2] / "docs/development/releasing.md").read_text()
+    page = (Path(__file__).parents[2] / "contributing/releasing.md").read_text()
     table = page.partition("## The released commits")[2].partition("\n## ")[0]
     assert [path.stem for path in RELEASED if path.stem not in table] == []
 

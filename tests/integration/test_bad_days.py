@@ -1,6 +1,6 @@
 """Faults on a real cluster.  Each gives a clear error or a documented behaviour, and loses nothing.
 
-Each row of docs/development/bad-days.md names the test that causes its fault.
+Each row of contributing/bad-days.md names the test that causes its fault.
 """
 
 import asyncio

@@ -2,7 +2,7 @@
 
     ./dev run python -m tests.parity.drivers SUITE SOURCE --python VENV/bin/python --keep DIRECTORY
 
-docs/development/driver-suites.md says where the suites come from, and what VENV needs.  Prints each
+contributing/driver-suites.md says where the suites come from, and what VENV needs.  Prints each
 test whose outcome differs through the proxy.
 """
 

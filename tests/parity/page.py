@@ -1,6 +1,6 @@
-"""Generates docs/development/pgbouncer-parity.md from `suite.py --save` and reasons.toml.
+"""Generates contributing/pgbouncer-parity.md from `suite.py --save` and reasons.toml.
 
-.venv/bin/python tests/parity/page.py OURS.json THEIRS.json > docs/development/pgbouncer-parity.md
+.venv/bin/python tests/parity/page.py OURS.json THEIRS.json > contributing/pgbouncer-parity.md
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Replays known failures of other clusters, by the rows of docs/development/known-failures.md."""
+"""Replays known failures of other clusters, by the rows of contributing/known-failures.md."""
 
 import pytest
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 BUDGET_S = 2 * 3600
 LAST_RELEASE = "ce759504"
-"""The last row of the table in docs/development/releasing.md."""
+"""The last row of the table in contributing/releasing.md."""
 
 _HOSTS = "tests/hosts/"
 _THREE_SERVERS = f"{_HOSTS}test_three_servers.py::test_the_life_of_a_cluster_of_three_servers"

@@ -2,7 +2,7 @@
 
 Nothing here reads a clock, a file or the network, so tests and the simulator can reach every case.
 The modules of `flightmode.backups` gather the input and carry out the result. The labels B1 to B9
-are the invariants in docs/development/invariants.md.
+are the invariants in contributing/invariants.md.
 
 What the repository holds:
     lineage.py         which timeline history was live at which time

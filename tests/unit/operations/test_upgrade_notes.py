@@ -55,7 +55,7 @@ def test_the_oldest_release_decides_and_an_unknown_one_gets_all(releases: list[s
 
 
 def test_a_release_that_was_built_without_its_tag_counts_as_that_release() -> None:
-    page = (Path(flightmode.__file__).parents[1] / "docs/development/releasing.md").read_text()
+    page = (Path(flightmode.__file__).parents[1] / "contributing/releasing.md").read_text()
     rows = re.findall(r"(?m)`(\S+\.dev\S+)` \| the release (\S+) \|$", page)
     supported = [(untagged, version) for untagged, version in rows if not is_older(version, OLDEST_VERSION)]
     assert supported

@@ -171,7 +171,7 @@ class Pair:
 
     @property
     def is_known(self) -> bool:
-        """Whether the difference is a documented one (docs/development/proxy-pitfalls.md, 9).
+        """Whether the difference is a documented one (contributing/proxy-pitfalls.md, 9).
 
         A server parses nothing in a failed transaction.  So it refuses a statement that the proxy
         has not yet prepared on that connection.

@@ -1,6 +1,6 @@
 """The SQL that random clients send.
 
-These cases are left out, because docs/development/proxy-pitfalls.md ("What is not done") lists them
+These cases are left out, because contributing/proxy-pitfalls.md ("What is not done") lists them
 as known differences:
 
 - an unset application setting is NULL, but empty where another client had set it (2);
