@@ -48,7 +48,7 @@ class FindingStatus(ApiAnswer):
         description="`alarm`: customers are affected now, or will be by the next failure. "
         "`warning`: the problem will cause harm later."
     )
-    code: str = Field(description="A stable code, listed in reference/errors.md.")
+    code: str = Field(description="A stable code, which `flightmode explain CODE` describes.")
     what: str
     remedy: str = Field(description="The command to run next.")
     node: str | None = Field(description="The node on which to run `remedy`; null: your own machine.")

@@ -1,8 +1,8 @@
 """The problems and warnings that a node reports about itself, by code.
 
 These are never raised: a decision carries one as text, `FM602: …`, and the node publishes it. They
-are classes so that they have a place in the tree of errors, a hint, and a line in
-docs/reference/errors.md.
+are classes so that they have a place in the tree of errors, a hint, and an answer from
+`flightmode explain`.
 """
 
 from flightmode.errors.agent import AgentError

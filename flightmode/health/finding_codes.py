@@ -1,7 +1,7 @@
 """The kinds of findings, with one code for each.
 
 These are never raised: `flightmode status` shows them.  They are error classes so that each has a
-code, a hint, and a line in docs/reference/errors.md.
+code, a hint, and an answer from `flightmode explain`.
 """
 
 from typing import ClassVar

@@ -17,6 +17,8 @@ from pathlib import Path
 import tomlkit
 from markdown_it import MarkdownIt
 
+from tests.house.reference import site_pages
+
 ROOT = Path(__file__).parents[2]
 LINK = re.compile(r"\[((?:[^\[\]]|\[[^\[\]]*\])*)\]\((?!https?:|mailto:|#)([^)#\s]+)(#[^)\s]+)?\)")
 LISTED = re.compile(r"^- " + LINK.pattern, re.MULTILINE)
@@ -126,8 +128,11 @@ def unescape_pipes(text: str) -> str:
     return re.sub(r"(?m)^ *\|.*", unescape, text)
 
 
-def build_site(root: Path, room: Path) -> Path:
-    """Empty `room`, build the site in it, and return the site's folder."""
+def build_site(root: Path, room: Path, generated: Mapping[str, str] | None = None) -> Path:
+    """Empty `room`, build the site in it, and return the site's folder.
+
+    `generated` has the pages that are no files of the repository, by their path in the site.
+    """
     settings = tomllib.loads((root / "docs" / "zensical.toml").read_text())
     settings["project"]["nav"] = build_navigation(root)
     if room.exists():
@@ -140,6 +145,10 @@ def build_site(root: Path, room: Path) -> Path:
             copy.write_text(unescape_pipes(indent_lists(rewrite_links(file, root, places))))
         else:
             shutil.copyfile(file, copy)
+    if generated:
+        settings["project"]["nav"].append({"Full reference": list(generated)})
+        for place, text in generated.items():
+            (room / "docs" / place).write_text(indent_lists(text))
     (room / "zensical.toml").write_text(tomlkit.dumps(settings))
     argv = [sys.executable, "-m", "zensical", "build", "--strict"]
     if subprocess.run(argv, cwd=room, check=False).returncode != 0:
@@ -149,6 +158,6 @@ def build_site(root: Path, room: Path) -> Path:
 
 if __name__ == "__main__":
     try:
-        print(f"The site is in {build_site(ROOT, ROOT / '.flightmode' / 'manual')}")
+        print(f"The site is in {build_site(ROOT, ROOT / '.flightmode' / 'manual', site_pages())}")
     except BrokenManual as error:
         sys.exit(str(error))

@@ -1,6 +1,7 @@
 """Generates the reference pages from the code: `python -m tests.house.reference DIRECTORY`.
 
-tests/unit/test_reference.py fails if a page is out of date.
+tests/unit/test_reference.py fails if a page is out of date.  `site_pages` repeat `--help` and `explain`,
+so the repository has no copy of them: manual.py adds them to the site.
 """
 
 import importlib
@@ -46,11 +47,14 @@ def pages() -> dict[str, str]:
     return {
         "configuration.md": render_reference_page(),
         "metrics.md": metrics_reference.render_metrics_docs() + of_proxy.render_metrics_docs(),
-        "errors.md": errors(),
         "exit-codes.md": exit_codes(),
-        "cli.md": commands(),
         "api.md": api.reference(),
     }
+
+
+def site_pages() -> dict[str, str]:
+    """Path in the site -> content, for the pages that only the built site has."""
+    return {"reference/cli.md": commands(), "reference/errors.md": errors()}
 
 
 # ------------------------------------------------------------------------- errors
@@ -67,7 +71,7 @@ def known_errors() -> list[type[FlightmodeError]]:
 
 
 def errors() -> str:
-    """docs/reference/errors.md."""
+    """Render the site's list of error codes."""
     rows = [
         f"- `{each.code}`{' (again)' if each.retry else ''}: {_meaning(each)} `{each.hint}`" for each in known_errors()
     ]
@@ -151,10 +155,10 @@ _SHARED: Final = frozenset(
 
 
 def commands() -> str:
-    """docs/reference/cli.md."""
+    """Render the site's list of commands."""
     group: Any = typer.main.get_command(app)
     parts = [
-        "# flightmode",
+        "# Commands",
         _MADE,
         "Every verb takes `--help`. Each verb lists which of these shared options it takes:",
         "\n".join(f"- {_spelt(each)}: {each.help}{_also(each)}" for each in _shared(group)),

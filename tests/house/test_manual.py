@@ -82,6 +82,13 @@ def test_a_command_in_a_table_can_be_copied() -> None:
 
 
 @pytest.mark.slow
+def test_a_generated_page_is_in_the_site_and_its_navigation(root: Path) -> None:
+    site = build_site(root, root / "room", {"codes/all.md": "# Every code\n\n[One](one.md)\n"})
+    assert (site / "codes" / "all" / "index.html").exists()
+    assert 'href="./codes/all/"' in (site / "index.html").read_text()
+
+
+@pytest.mark.slow
 def test_a_dead_anchor_fails_the_build(root: Path) -> None:
     page = root / "docs" / "codes" / "one.md"
     page.write_text("# One\n\n[Who](../../SECURITY.md#who-cant)\n")

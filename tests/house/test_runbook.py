@@ -54,10 +54,9 @@ def test_in_a_terminal_each_link_says_where_it_leads(path: Path) -> None:
         assert read_runbook_page(name) == (RUNBOOK / f"{name}.md").read_text()
 
 
-def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_started() -> None:
+def test_each_code_is_explained_by_a_program_that_has_just_started() -> None:
     """It needs a new process: in this one, other tests have imported all modules with errors."""
-    listed = (RUNBOOK.parent / "reference" / "errors.md").read_text()
-    codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
+    codes = [error.code for error in known_errors()]
     program = "import sys; from flightmode.operations.runbook_lookup import read_runbook_page; "
     program += "[read_runbook_page(code) for code in sys.argv[1:]]"
     assert "FM654" in codes

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import FlightmodeError, error_from_code
-from tests.house.reference import known_errors, pages
+from tests.house.reference import known_errors, pages, site_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-PAGES = ("configuration.md", "metrics.md", "errors.md", "exit-codes.md", "cli.md", "api.md")
+PAGES = ("configuration.md", "metrics.md", "exit-codes.md", "api.md")
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -23,6 +23,11 @@ def test_a_page_is_fresh(name: str) -> None:
 
 def test_every_page_that_is_made_is_kept() -> None:
     assert set(pages()) == set(PAGES)
+
+
+def test_the_site_lists_every_code() -> None:
+    listed = re.findall(r"(?m)^- `(FM\d+)`", site_pages()["reference/errors.md"])
+    assert listed == [error.code for error in known_errors()]
 
 
 def test_no_two_errors_share_a_code() -> None:
@@ -61,4 +66,4 @@ def test_an_error_of_a_newer_version_is_still_one() -> None:
 
 def test_no_help_text_has_a_word_in_brackets() -> None:
     """A terminal would take it for a colour, and leave it out."""
-    assert re.findall(r"\[[a-z_]+\](?!\()", pages()["cli.md"]) == []
+    assert re.findall(r"\[[a-z_]+\](?!\()", site_pages()["reference/cli.md"]) == []

@@ -29,7 +29,7 @@ class Finding:
     """
 
     code: str
-    """Stable; docs/reference/errors.md has a line for each.  Empty if only `preflight` or `check` shows the finding."""
+    """Stable; `flightmode explain` describes each.  Empty if only `preflight` or `check` shows the finding."""
     level: str = Level.WARNING
     """A `Level`, or a word of a newer release."""
     what: str = ""
