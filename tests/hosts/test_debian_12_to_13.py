@@ -7,11 +7,11 @@ import asyncio
 import math
 import re
 import time
-from pathlib import Path
 
 import pytest
 
 from flightmode.demo.load.proxied_workload import ProxiedWorkload
+from flightmode.operations.runbook_lookup import read_runbook_page
 from hosts.image import image_with_packages
 from hosts.installation import installation
 from hosts.machine import Disk
@@ -48,7 +48,6 @@ REBUILD = """
 REINDEX DATABASE CONCURRENTLY ledger;
 ALTER DATABASE ledger REFRESH COLLATION VERSION;
 """
-RUNBOOK = Path(__file__).parents[2] / "docs/runbook/FM678.md"
 VERSIONS = "etcd --version; pgbackrest version; /opt/flightmode/current/bin/python3 -V"
 WARNINGS = {"FM643", "FM678", "FM679"}
 
@@ -97,7 +96,7 @@ def rebuilds(me: Founder) -> None:
     """The commands of the runbook bring the row back, and end the warnings."""
     is_warned(me, {"FM643", "FM678"})
     assert sql(me, "par", BY_INDEX) == ""
-    (refresh,) = re.findall(r"SELECT format.*?\\gexec", RUNBOOK.read_text(), re.DOTALL)
+    (refresh,) = re.findall(r"SELECT format.*?\\gexec", read_runbook_page("FM678"), re.DOTALL)
     sql(me, "par", REBUILD + refresh)
     assert sql(me, "par", BY_INDEX) == "Ada"
     is_warned(me, set())

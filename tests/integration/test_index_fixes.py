@@ -1,9 +1,8 @@
 """Indexes that are older than a fix of PostgreSQL are named until they are rebuilt."""
 
-from pathlib import Path
-
 import pytest
 
+from flightmode.operations.runbook_lookup import read_runbook_page
 from flightmode.postgres.health import reindex_advisories
 from flightmode.postgres.health.promotion_readiness import ReadinessChecker
 from flightmode.postgres.health.reindex_advisories import IndexFix, list_fixes, record_outdated_indexes
@@ -13,7 +12,6 @@ from tests.integration.postgres_server import Machine, Node, need
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
-RUNBOOK = Path(__file__).parents[2] / "docs/runbook/FM627.md"
 SCHEMA = """
 CREATE EXTENSION btree_gist; CREATE EXTENSION ltree;
 CREATE TABLE t (i int, f float8, gap interval, wide bpchar, fixed char(3), tags int[], path ltree);
@@ -55,7 +53,7 @@ async def test_a_new_fix_names_its_older_indexes_until_each_is_rebuilt(
         await ams.sql("REINDEX INDEX CONCURRENTLY floats")
         assert await run_release(150020) == ["loose", "paths", "tags"]
         assert "tags (postgres)" in (await ReadinessChecker(ams.config).readiness(())).outdated_indexes
-        remedy = RUNBOOK.read_text().partition("psql shop\n")[2].partition("\\gexec")[0]
+        remedy = read_runbook_page("FM627").partition("psql shop\n")[2].partition("\\gexec")[0]
         async with open_short_session(ams.config) as link:
             await query_rows(link, "ALTER TABLE public.t OWNER TO app; GRANT ALL ON SCHEMA public TO app")
             await query_rows(link, "SET ROLE app")

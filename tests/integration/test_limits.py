@@ -5,7 +5,6 @@ import re
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
@@ -16,6 +15,7 @@ from flightmode.errors import ServerRefusedConnection
 from flightmode.health.resource_shortages import find_shortages
 from flightmode.health.resource_trends import merge_with_history
 from flightmode.model.monitoring.resource_limits import LimitKind, LimitMeasurements, LimitsReport
+from flightmode.operations.runbook_lookup import read_runbook_page
 from flightmode.postgres.limits import inodes_and_temp_files, measure_server_wide_usage
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from tests.integration.postgres_server import SMALL, Machine, Node
@@ -23,7 +23,6 @@ from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
-RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
 Link = psycopg.AsyncConnection[tuple[Any, ...]]
 
 
@@ -37,8 +36,8 @@ async def connected(node: Node, database: str = "postgres") -> AsyncIterator[Lin
 
 
 async def follow(link: Link, code: str, block: int = 0, pid: int = 0) -> None:
-    """Run the statements of one block of a runbook page."""
-    text = re.findall(r"```sql\n(.*?)```", (RUNBOOK / f"{code}.md").read_text(), re.DOTALL)[block]
+    """Run the statements of one block of the runbook's text for this code."""
+    text = re.findall(r"```sql\n(.*?)```", read_runbook_page(code), re.DOTALL)[block]
     for statement in text.replace("12345", str(pid)).split(";\n")[:-1]:
         await link.execute(statement.encode())
 
@@ -220,7 +219,7 @@ async def _without_reader(node: Node, link: Link) -> None:
     """Each block of the runbook lets a reader compare the key, which is in its sequence's way."""
     await link.execute(UNREAD.encode())
     database = DatabaseLimits(node.config, 5, "postgres")
-    page = (RUNBOOK / "FM988.md").read_text().replace("public", "theirs")
+    page = read_runbook_page("FM988").replace("public", "theirs")
     for block in re.findall(r"```sql\n(.*?)```", page, re.DOTALL)[:2]:
         await link.execute("ALTER TABLE theirs.orders OWNER TO migrator")
         unknown, expected = (await database.measure()).gaps

@@ -140,7 +140,7 @@ class AlertSignal:
     """Something that is wrong now.  It is stored in the alert book, so its field names must not change."""
 
     code: str
-    """Such as FM602.  Each code has one page in the runbook."""
+    """Such as FM602.  Each code has a section in the runbook."""
     subject: str
     """The node or thing that it is about.  Empty for the whole cluster."""
     level: AlertLevel

@@ -19,7 +19,7 @@ def files_report_name(node: str) -> str:
 
 
 class LimitKind(StrEnum):
-    """What is measured.  Each kind has a code and a page in the runbook."""
+    """What is measured.  Each kind has a code and a section in the runbook."""
 
     XIDS = "xids"
     MULTIXACTS = "multixacts"

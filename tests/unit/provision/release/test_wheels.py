@@ -120,7 +120,7 @@ def test_a_checkout_gives_its_commit_and_its_sources_but_not_its_binaries() -> N
     assert (found.checkout, found.binaries, found.version) == (ROOT, None, version_with_commit())
     assert f"\nVersion: {found.version}\n" in found.about["METADATA"].decode()
     assert {"Cargo.lock", "rust/fence/src/main.rs"} <= found.rust_files.keys()
-    assert "flightmode/runbook/FM680.md" in found.package
+    assert "flightmode/runbook/checks-fail.md" in found.package
     assert [name for name in found.package if name.endswith((".so", ".pyc"))] == []
 
 
