@@ -128,7 +128,7 @@ class Entry(Section):
     overload_protection: bool = Field(
         default=False,
         description="Whether the entry queues requests, so that one client or one page can't occupy "
-        "all threads of the application. `init` turns it on.",
+        "all threads of the application. `init --domain` turns it on.",
     )
     app_threads: int | None = Field(
         default=None,
