@@ -1,4 +1,4 @@
-"""Outages in which no database machine dies.  docs/explanation/outages.md has their sources."""
+"""Outages in which no database machine dies.  contributing/outages.md has their sources."""
 
 import asyncio
 import random

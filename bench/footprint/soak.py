@@ -9,7 +9,7 @@ the whole run.  A primary that crashes often restarts in its place, and a switch
 
 It compares the end with minute 15, or with a third of a shorter run.  It exits with 1 if memory or
 descriptors have grown, an order was lost, or a part did no work.  Most bounds of the files take days
-to reach, so compare those with docs/reference/bounds.md.
+to reach, so compare those with contributing/bounds.md.
 """
 
 import asyncio

@@ -98,5 +98,10 @@ def test_the_shop_s_tutorial_counts_its_commands() -> None:
 
 
 def test_the_settings_of_the_django_page_are_those_of_the_shop() -> None:
-    shown, _ = web_site.blocks("python", web_site.PAGE.with_name("django.md"))
+    (shown,) = web_site.blocks("python", web_site.PAGE.with_name("django.md"))
     assert shown in (shop_lab.EXAMPLE / "shop" / "settings.py").read_text()
+
+
+def test_the_retry_loop_of_the_manual_is_the_one_that_is_tested_in_a_failover() -> None:
+    shown, _ = web_site.blocks("python", web_site.PAGE.with_name("applications.md"))
+    assert shown in (Path(__file__).parents[1] / "integration/proxy/order_programs/psycopg_orders.py").read_text()

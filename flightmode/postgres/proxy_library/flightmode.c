@@ -1,5 +1,5 @@
 /* Runs in the proxy's server sessions, and passes their statements and messages to the other files.
- * docs/reference/server-library.md has the protocol. */
+ * contributing/server-library.md has the protocol. */
 #include "flightmode.h"
 #include "tcop/tcopprot.h"
 #include "utils/timestamp.h"

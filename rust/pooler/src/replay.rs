@@ -20,7 +20,7 @@
 //! - What acts outside the database never runs again. The old server has reported that for the
 //!   answered statements, and the new one refuses it for the others.
 //!
-//! docs/explanation/replay.md has the proof.
+//! contributing/replay.md has the proof.
 
 pub mod commit;
 pub mod effects;

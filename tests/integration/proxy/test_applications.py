@@ -1,8 +1,7 @@
-"""Runs the example programs of docs/how-to, unchanged, while the database fails over."""
+"""Runs a program for each driver while the database fails over.  They retry as docs/how-to/applications.md says."""
 
 import asyncio
 import os
-import re
 import signal
 import sys
 from collections.abc import AsyncIterator
@@ -24,7 +23,7 @@ from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
-HOW_TO = Path(__file__).parents[3] / "docs" / "how-to"
+ORDER_PROGRAMS = Path(__file__).with_name("order_programs")
 PROGRAMS = ("psycopg", "asyncpg", "sqlalchemy", "django")
 
 pytestmark = [
@@ -52,28 +51,21 @@ async def here() -> AsyncIterator[Live]:
         yield Live(cluster, lab, cluster.write_operator_toml())
 
 
-def program(name: str) -> str:
-    *_, code = re.findall(r"```python\n(.*?)```", (HOW_TO / f"{name}.md").read_text(), re.DOTALL)
-    return str(code)
-
-
 async def tables(here: Live) -> set[str]:
     leader = (await here.picture()).state.leader
     found = await here.sql(leader, "SELECT relname FROM pg_class WHERE relname LIKE '%_orders'")
     return {str(name) for (name,) in found}
 
 
-async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path: Path) -> None:
+async def test_an_application_notices_nothing_of_a_failover(here: Live) -> None:
     """All four run at once. The database has exactly the orders that each program counted."""
     url = here.cluster.proxy_url()
     running: dict[str, asyncio.subprocess.Process] = {}
     try:
         for name in PROGRAMS:
-            path = tmp_path / f"{name}_orders.py"
-            path.write_text(program(name))
             running[name] = await asyncio.create_subprocess_exec(
                 sys.executable,
-                path,
+                ORDER_PROGRAMS / f"{name}_orders.py",
                 env={**os.environ, "DATABASE_URL": url},
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.PIPE,

@@ -1,4 +1,4 @@
-"""Reads from standbys, as docs/how-to/read-from-standbys.md describes them.
+"""Reads from standbys, as docs/how-to/applications.md describes them.
 
 The two servers are real. The tests write the topology updates.
 """

@@ -1,1 +1,1 @@
-"""A node's record of what happened, in one SQLite file.  See docs/reference/record.md."""
+"""A node's record of what happened, in one SQLite file.  See contributing/record.md."""

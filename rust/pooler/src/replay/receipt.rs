@@ -1,6 +1,6 @@
 //! Reads what the server's library reports, and builds the question about a commit's receipt.
 //!
-//! The library is in `flightmode/postgres/proxy_library/`. docs/reference/server-library.md has the protocol.
+//! The library is in `flightmode/postgres/proxy_library/`. contributing/server-library.md has the protocol.
 
 use std::str::from_utf8;
 

@@ -1,15 +1,3 @@
-# SQLAlchemy
-
-Connect to `postgresql+psycopg://app:PASSWORD@127.0.0.1:6432/shop`. [Failover behaviour](applications.md) is the same
-for all drivers.
-
-Leave the engine's connection pool as it is. It connects to the proxy, so `pool_pre_ping` and `pool_recycle` are
-unnecessary. SQLAlchemy wraps driver errors, so read the SQLSTATE from `error.orig.sqlstate`. [A decorator](retry-requests.md#sqlalchemy) retries a handler
-after 40001.
-
-## A complete program
-
-```python
 """Places orders until it is told to end (SIGTERM), whatever happens to the database."""
 
 import os
@@ -79,4 +67,3 @@ while not ending:
     placed += 1
     time.sleep(0.01)
 print(placed)
-```

@@ -1,14 +1,3 @@
-# psycopg 3
-
-Connect to `postgresql://app:PASSWORD@127.0.0.1:6432/shop`. [Failover behaviour](applications.md) is the same for all
-drivers.
-
-Prepared statements (`prepare_threshold`), pipelines, `COPY`, and server-side cursors inside a transaction all work.
-You need no connection pool (`psycopg_pool`), because connections to the proxy are cheap and survive a failover.
-
-## A complete program
-
-```python
 """Places orders until it is told to end (SIGTERM), whatever happens to the database."""
 
 import os
@@ -60,4 +49,3 @@ with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as shop:
         placed += 1
         time.sleep(0.01)
 print(placed)
-```

@@ -1,14 +1,3 @@
-# asyncpg
-
-Connect asyncpg to the proxy at `postgresql://app:PASSWORD@127.0.0.1:6432/shop`. [Failover behaviour](applications.md) is the same for all drivers.
-
-asyncpg uses named prepared statements. The proxy preserves them across server connections, so
-`statement_cache_size=0` is not needed. asyncpg's own connection pool works too. A statement prepared after a migration has
-the new parameter types, even if the migration bypassed the proxy.
-
-## A complete program
-
-```python
 """Places orders until it is told to end (SIGTERM), whatever happens to the database."""
 
 import asyncio
@@ -64,4 +53,3 @@ async def main() -> None:
 
 
 asyncio.run(main())
-```
