@@ -1,7 +1,7 @@
 """The names by which a database node keeps its secrets from PostgreSQL.
 
 The agent and the steward run as PostgreSQL's user, because they work on its files.  A group that
-only their units give opens the secrets.  docs/explanation/node-users.md has the reasons.
+only their units give opens the secrets.  docs/reference/security.md has the reasons.
 """
 
 from typing import Final

@@ -23,7 +23,6 @@ pytestmark = [
 
 HOW_TO = Path(__file__).parents[2] / "docs" / "how-to"
 ELSEWHERE = {
-    "flightmode provision --config cluster/flightmode.toml": "test_all_is_lost.py",
     "flightmode provision --from-backup --config cluster/flightmode.toml": "test_all_is_lost.py",
     "flightmode provision": "test_first_storage_is_lost.py",
     "flightmode init --backup-bucket NAME --backup-endpoint HOST --backup-region REGION": (

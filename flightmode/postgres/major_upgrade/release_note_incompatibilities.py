@@ -1,6 +1,7 @@
 """Names the objects that PostgreSQL's migration notes concern, and that no rehearsal can try.
 
-docs/explanation/major-upgrade.md lists every note, and what is done about it.
+A note is left out if it changes no stored value or object, or if pg_upgrade fails on it
+in the rehearsal.  docs/how-to/upgrade-postgres.md has the summary for users.
 """
 
 from collections.abc import Sequence

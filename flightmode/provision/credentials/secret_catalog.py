@@ -1,6 +1,6 @@
 """The list of all secrets, with the holders, the purpose and the renewal of each.  Pure.
 
-The witness's files, the masking of a bundle, `secrets renew` and the table in reference/security.md follow
+The witness's files, the masking of a bundle, `secrets renew` and the tables in reference/security.md follow
 from it.  tests/house/test_secrets.py fails if the code uses a secret that is not here.
 """
 

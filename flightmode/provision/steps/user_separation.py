@@ -1,6 +1,6 @@
 """Keeps a database node's secrets from PostgreSQL and from its proxy.  Pure.
 
-docs/explanation/node-users.md describes the result.  A proxy changes its user when `proxy.socket_dir`
+docs/reference/security.md describes the result.  A proxy changes its user when `proxy.socket_dir`
 moves into or out of a directory of PostgreSQL (FM637).
 """
 
