@@ -25,8 +25,8 @@ from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry import EntryMachine, EntrySite
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
 from flightmode.parts.entry.haproxy.master_socket import SOCKET
+from flightmode.parts.entry.haproxy.rules.nginx_config import render_nginx_config
 from flightmode.parts.entry.haproxy.validate import PROGRAM
-from flightmode.parts.entry.rules.nginx_config import render_nginx_config
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.private_files import make_private_directory, write_private

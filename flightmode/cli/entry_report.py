@@ -12,14 +12,14 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.local.formatting import format_time
-from flightmode.parts.entry.rules.address_health import health_by_address
-from flightmode.parts.entry.rules.drain_progress import find_app_state, find_drain, list_readiness_waits
-from flightmode.parts.entry.rules.drain_requests import is_app_up
-from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.overview_queries import (
+from flightmode.parts.entry.drain.rules.progress import find_app_state, find_drain, list_readiness_waits
+from flightmode.parts.entry.floating.rules.progress import floating_address_holder
+from flightmode.parts.entry.state.rules.address_health import health_by_address
+from flightmode.parts.entry.state.rules.overview import (
     classify_entries,
     has_fresh_records,
     is_address_in_dns,
+    is_app_up,
     list_address_changes,
 )
 from flightmode.store import codec

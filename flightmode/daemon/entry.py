@@ -18,21 +18,21 @@ from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, Ha
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client
-from flightmode.parts.entry.controller.access_log_collector import AccessLogCollector
-from flightmode.parts.entry.controller.controller import EntryController
-from flightmode.parts.entry.controller.drill_fault_relay import DrillFaultRelay
-from flightmode.parts.entry.controller.haproxy_config_planner import SITE, HaproxyPlanner
-from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
-from flightmode.parts.entry.controller.provisioned_files import (
+from flightmode.parts.entry.floating.announcer import AnycastAnnouncer, load_anycast_hook
+from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
+from flightmode.parts.entry.haproxy.access_log import AccessLogCollector
+from flightmode.parts.entry.haproxy.controller import EntryController
+from flightmode.parts.entry.haproxy.drill_fault_relay import DrillFaultRelay
+from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
+from flightmode.parts.entry.haproxy.planner import SITE, HaproxyPlanner
+from flightmode.parts.entry.haproxy.provisioned_files import (
     hashed_file_name,
     read_certificate,
     read_provisioned_files,
     read_settings,
 )
-from flightmode.parts.entry.floating.anycast_announcer import AnycastAnnouncer, load_anycast_hook
-from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
+from flightmode.parts.entry.haproxy.rules.config import plan_marker_backend
 from flightmode.parts.entry.haproxy.validate import PROGRAM
-from flightmode.parts.entry.rules.haproxy_config import plan_marker_backend
 from flightmode.path_exists import path_exists
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.systemd_watchdog import feed_watchdog

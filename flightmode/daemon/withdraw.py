@@ -9,7 +9,7 @@ from pathlib import Path
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.web.entry_controller_settings import SETTINGS, EntrySettings
-from flightmode.parts.entry.floating.anycast_announcer import load_anycast_hook
+from flightmode.parts.entry.floating.announcer import load_anycast_hook
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

@@ -5,11 +5,11 @@ from typing import Final
 
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.web.entry import DnsProviderTrial, EntryRequests, MachineDrain
-from flightmode.parts.entry.steward.dns_duty import DnsWriter
-from flightmode.parts.entry.steward.floating_duty import FloatingAddressDuty
-from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
-from flightmode.parts.entry.steward.state_cache import EntryStateCache
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.dns.duty import DnsWriter
+from flightmode.parts.entry.floating.duty import FloatingAddressDuty
+from flightmode.parts.entry.state.probe_duty import EntryProbeDuty
+from flightmode.parts.entry.state.records import EntryRecords
+from flightmode.parts.entry.state.snapshot import EntryStateCache
 from flightmode.steward.loop import Steward, StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

@@ -9,7 +9,7 @@ from flightmode.errors import DnsChanged, DnsError, HookFailed, StoreUnknown
 from flightmode.model.web.entry import DnsDutyState, DnsRecordSet, EntryMachine, EntrySite
 from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.dns.port import DEADLINE_S
-from flightmode.parts.entry.rules.probe_streaks import EVERY_S, ProbeResult
+from flightmode.parts.entry.state.rules.probe_streaks import EVERY_S, ProbeResult
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, StoreSnapshot, Txn
 from simulator.entry.plan import NODES, Fault, Kind, Plan

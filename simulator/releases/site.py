@@ -8,8 +8,8 @@ from typing import Final
 from flightmode.model.web.entry import EntryMachine, EntryReport, EntrySite
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.web.page_answers import CLIENT_GROUPS
-from flightmode.parts.entry.rules.answer_history import AnswerHistory
-from flightmode.parts.entry.rules.haproxy_answer_counts import AnswerKey
+from flightmode.parts.entry.haproxy.rules.answer_counts import AnswerKey
+from flightmode.parts.entry.haproxy.rules.answer_history import AnswerHistory
 
 OLD: Final = "old"
 NEW: Final = "new"

@@ -93,7 +93,7 @@ MUTANTS: Final = (
     _bug(
         "slow-archive: the renewal comes too late",
         "Y6",
-        "parts/entry/rules/certificate_renewal.py",
+        "parts/entry/certificates/rules/renewal.py",
         "life_s * 2 / 3",
         "life_s * 2",
     ),

@@ -40,10 +40,10 @@ from flightmode.model.wal.lsn import NOWHERE, Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 from flightmode.model.web import entry
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
-from flightmode.parts.entry.rules import certificate_renewal as renewal
-from flightmode.parts.entry.rules.certificate_findings import check_site_certificate
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, run_entry_checks
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.certificates.rules import renewal
+from flightmode.parts.entry.certificates.rules.findings import check_site_certificate
+from flightmode.parts.entry.checks.rules.preflight import EntryPreflightFacts, run_entry_checks
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.pki import CertificateAuthority
 from flightmode.process.progress import STALL_S
 from simulator.years.facts import PhoneMessage

@@ -34,10 +34,10 @@ from flightmode.model.web.entry import (
     EntrySite,
     OpenOrder,
 )
-from flightmode.parts.entry.acme.client import handle_call
-from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
+from flightmode.parts.entry.certificates.acme.client import handle_call
+from flightmode.parts.entry.certificates.acme.subprocess_client import ChildAuthority
+from flightmode.parts.entry.certificates.http_challenge import HttpChallengeCheck
 from flightmode.parts.entry.hooks.steward import build_entry_duties
-from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
 from flightmode.steward.duty import DutyPlacement
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.rules.entry_rules_setup import with_entry

@@ -32,7 +32,7 @@ from flightmode.model.monitoring.history_record import FILE, HistoryEvent, Histo
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, MachineDrain
 from flightmode.parts.dashboard.api.node_sources import NodeSources
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state.records import EntryRecords
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.pki import CertificateAuthority, client_context
 from flightmode.pki.entry_certificates import issue_entry_certificate

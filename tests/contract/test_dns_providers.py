@@ -15,12 +15,12 @@ from chaos.knot import ZONE
 from flightmode.config.entry import Dns
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.web.entry import DnsRecordSet
-from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
-from flightmode.parts.entry.dns.credentials import TESTED, parse_options
-from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.lexicon_child import APIS
 from flightmode.parts.entry.dns.port import DnsProvider
-from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
+from flightmode.parts.entry.dns.providers.build import ReloadingDnsProvider
+from flightmode.parts.entry.dns.providers.credentials import TESTED, parse_options
+from flightmode.parts.entry.dns.providers.lexicon_apis import LexiconApi
+from flightmode.parts.entry.dns.providers.lexicon_child import APIS
+from flightmode.parts.entry.dns.providers.safety_wrapper import CheckedDnsProvider
 from flightmode.pki import write_private
 from tests.contract.dns_services import TOKEN, WRONG, Row, running, silent
 from tests.wait import NEVER_S, WAIT_S, until
@@ -221,7 +221,7 @@ def children() -> list[psutil.Process]:
     found = []
     for each in psutil.Process().children():
         with suppress(psutil.Error):
-            found += [each] if "flightmode.parts.entry.dns.lexicon_child" in each.cmdline() else []
+            found += [each] if "flightmode.parts.entry.dns.providers.lexicon_child" in each.cmdline() else []
     return found
 
 

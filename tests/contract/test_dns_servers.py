@@ -19,12 +19,12 @@ from flightmode.config import parse_config
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.web.entry import DnsRecordSet
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
-from flightmode.parts.entry.dns.build_provider import probe_dns_provider
-from flightmode.parts.entry.dns.credentials import TsigKey, parse_tsig_key
 from flightmode.parts.entry.dns.port import NameServer
-from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider
+from flightmode.parts.entry.dns.providers.build import probe_dns_provider
+from flightmode.parts.entry.dns.providers.credentials import TsigKey, parse_tsig_key
+from flightmode.parts.entry.dns.providers.rfc2136 import Rfc2136Api
+from flightmode.parts.entry.dns.providers.safety_wrapper import CheckedDnsProvider
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
-from flightmode.parts.entry.dns.rfc2136 import Rfc2136Api
 from flightmode.pki import write_private
 from tests.contract.dns_services import silent
 from tests.unit.operations.people_setup import TOML

@@ -21,21 +21,21 @@ from flightmode.model.web.entry import (
     EntryRequests,
     EntrySite,
 )
-from flightmode.parts.entry.dns.build_provider import ReloadingDnsProvider
-from flightmode.parts.entry.dns.cloudflare import CloudflareApi
-from flightmode.parts.entry.dns.credentials import parse_options
-from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
-from flightmode.parts.entry.dns.lexicon_child import APIS
-from flightmode.parts.entry.dns.linode import LinodeApi
+from flightmode.parts.entry.certificates.dns_challenge import DnsChallenge
+from flightmode.parts.entry.checks import preflight_facts
+from flightmode.parts.entry.dns.duty import DOUBT_S, DnsWriter
 from flightmode.parts.entry.dns.port import CHANGE_DEADLINE_S, NameServer
-from flightmode.parts.entry.dns.provider_safety_wrapper import CheckedDnsProvider, DnsProviderApi
+from flightmode.parts.entry.dns.providers.build import ReloadingDnsProvider
+from flightmode.parts.entry.dns.providers.cloudflare import CloudflareApi
+from flightmode.parts.entry.dns.providers.credentials import parse_options
+from flightmode.parts.entry.dns.providers.lexicon_apis import LexiconApi
+from flightmode.parts.entry.dns.providers.lexicon_child import APIS
+from flightmode.parts.entry.dns.providers.linode import LinodeApi
+from flightmode.parts.entry.dns.providers.safety_wrapper import CheckedDnsProvider, DnsProviderApi
 from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
-from flightmode.parts.entry.operations import preflight_facts
-from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
-from flightmode.parts.entry.steward.dns_duty import DOUBT_S, DnsWriter
-from flightmode.parts.entry.steward.dns_write_test_duty import DnsTrial
-from flightmode.parts.entry.steward.state_cache import EntryStateCache
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.dns.trial_duty import DnsTrial
+from flightmode.parts.entry.state.records import EntryRecords
+from flightmode.parts.entry.state.snapshot import EntryStateCache
 from flightmode.pki.private_files import write_private
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.loop import TICK_S, Steward, StewardClocks

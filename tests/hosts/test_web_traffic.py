@@ -18,7 +18,7 @@ import pytest
 from bench.web.web_customers import Customers, Orders, failures, summary
 from bench.web.web_site import DOMAIN
 from flightmode.model.web.entry_overview import EntryOverview
-from flightmode.parts.entry.rules.address_health import health_by_address
+from flightmode.parts.entry.state.rules.address_health import health_by_address
 from hosts.prebuilt import copy_library
 from tests.hosts.machines import NODES, missing
 from tests.hosts.web_lab import (

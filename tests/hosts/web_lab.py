@@ -23,7 +23,7 @@ from chaos.pebble import Pebble, real_pebble
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.node_addresses import QuickConfig
-from flightmode.parts.entry.operations.node_requests import fetch_overview
+from flightmode.parts.entry.state.node_requests import fetch_overview
 from flightmode.pki import CertificateAuthority
 from flightmode.pki.private_files import write_private
 from hosts.commands import run

@@ -32,8 +32,8 @@ from flightmode.parts.app.provision import unit_change_commands as app_commands
 from flightmode.parts.app.provision.removal import plan_app_removal
 from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
 from flightmode.parts.drills.disaster import provision_steps, spare_checks
-from flightmode.parts.entry.operations import remove_entries
-from flightmode.parts.entry.provision.nginx_unit import render_nginx_unit
+from flightmode.parts.entry.drain.leaving_machines import _LOOK
+from flightmode.parts.entry.haproxy.provision.nginx_unit import render_nginx_unit
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_secrets_and_logs
 from flightmode.postgres.proxy_library.trial_login import TRIAL_SCRIPT
@@ -276,7 +276,7 @@ def _render_small_commands() -> Iterator[str]:
     yield from (
         uninstall_cluster._AUTHORITY_THERE,
         uninstall_cluster._PARTS_THERE,
-        remove_entries._LOOK,
+        _LOOK,
         files._WRITE_FILE,
         files._DELETE_FILE,
         files._DELETE_EMPTY_FOLDER,

@@ -33,7 +33,7 @@ EXCEPTIONS = {
         "agent/journal_file.py": 1,
         "daemon/staging_runner.py": 1,
         "parts/drills/fault/ledger.py": 2,
-        "parts/entry/controller/access_log_files.py": 3,
+        "parts/entry/haproxy/access_log_files.py": 3,
         "parts/imports/operations/dispatch_import_request.py": 2,
         "parts/history/recorder/writer.py": 1,
     },

@@ -18,7 +18,7 @@ from tests.house.shape_setup import ROOT, tracked
 ENTRY_POINTS = (
     "flightmode.daemon.import_worker",
     "flightmode.daemon.passphrase_worker",
-    "flightmode.parts.entry.acme.client",
+    "flightmode.parts.entry.certificates.acme.client",
     "flightmode.cli.main",
     "flightmode.daemon.api",
     "flightmode.daemon.entry",
@@ -44,7 +44,7 @@ ENTRY_POINTS = (
     "flightmode.daemon.staging_runner",
     "flightmode.daemon.trial_start",
     "flightmode.demo.lab.sweep",
-    "flightmode.parts.entry.dns.lexicon_child",
+    "flightmode.parts.entry.dns.providers.lexicon_child",
     "flightmode.alerts.channels.apprise_child",
     "flightmode.process.send_files",
 )

@@ -18,8 +18,8 @@ from aiohttp import web
 from chaos.entries import DOMAIN, HAPROXY, Entries, Entry, loopback_site, real_entries
 from flightmode.daemon.entry import prepare_haproxy_config
 from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, is_covered_by_certificate
-from flightmode.parts.entry.controller.controller import EntryController
-from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
+from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
+from flightmode.parts.entry.haproxy.controller import EntryController
 from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec
 from tests.wait import until

@@ -35,7 +35,7 @@ from flightmode.model.web.entry import (
     MachineDrain,
 )
 from flightmode.model.web.floating_address import FloatingSettings
-from flightmode.parts.entry.floating import run_address_hook
+from flightmode.parts.entry.floating import address_hook
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
 from tests.wait import until
@@ -210,7 +210,7 @@ async def site(tmp_path: Path) -> AsyncIterator[tuple[Network, Entries]]:
 
 async def as_nobody(network: Network, groups: str) -> str:
     """Run the recipe without root, and return its complaint."""
-    script = Path(run_address_hook.__file__).with_name("bird.sh").read_text()
+    script = Path(address_hook.__file__).with_name("bird.sh").read_text()
     drop = ["setpriv", "--reuid=nobody", "--regid=nogroup", groups, "--inh-caps=-all"]
     argv = [*drop, "--no-new-privs", "sh", "-c", script, "hook", "announce", ADDRESS]
     ended = await process.run_program(argv, {"PATH": "/usr/bin:/bin", **network.environment("web1")})

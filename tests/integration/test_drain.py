@@ -14,15 +14,15 @@ from flightmode.model.hosts.api_and_ssh_address import NodeContact
 from flightmode.model.web.entry_overview import LatestEntryReport
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.drain.commands import drain_machine, set_maintenance, undrain_machine
 from flightmode.parts.entry.hooks.health import HOOKS
-from flightmode.parts.entry.operations.drain import drain_machine, set_maintenance, undrain_machine
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
 from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.entry_setup import ACCESS
 from tests.unit.asgi import call
+from tests.unit.parts.entry.api.routes_setup import ACCESS
 
 pytestmark = pytest.mark.slow
 

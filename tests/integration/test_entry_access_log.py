@@ -14,8 +14,8 @@ from yarl import URL
 
 from chaos.entries import DOMAIN
 from flightmode.model.web.access_log import FILE, SOCKET
-from flightmode.parts.entry.controller import access_log_collector
-from flightmode.parts.entry.controller.access_log_collector import AccessLogCollector
+from flightmode.parts.entry.haproxy import access_log
+from flightmode.parts.entry.haproxy.access_log import AccessLogCollector
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import until
 
@@ -105,7 +105,7 @@ async def test_the_log_says_how_many_requests_it_has_lost(tmp_path: Path, monkey
             await until(lambda: path.exists() and "/first" in path.read_text(), "the first request is logged")
             assert "earlier requests may be missing" in path.read_text().splitlines()[0]
             with monkeypatch.context() as patch:
-                patch.setattr(access_log_collector, "LINES_PER_S", 0)
+                patch.setattr(access_log, "LINES_PER_S", 0)
                 for _ in range(700):
                     await bed.ask(machine, "/flood")
             await until(lambda: path.read_text().count("/flood") > 5, "the socket's queue is read")

@@ -25,8 +25,8 @@ from flightmode.config.entry import Dns
 from flightmode.errors import DnsError
 from flightmode.model.web import cloudflare, nginx_paths
 from flightmode.model.web.entry import DnsDutyState, DnsRecordSet, EntryMachine, EntryRequests, EntrySite
-from flightmode.parts.entry.operations.public_url import PublicUrlCheck, _Answer, _list_looping_names
-from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
+from flightmode.parts.entry.certificates.http_challenge import HttpChallengeCheck
+from flightmode.parts.entry.checks.public_url import PublicUrlCheck, _Answer, _list_looping_names
 from flightmode.steward.website_probe import MonitoredPage, probe_page
 from tests.integration.entry_bed import Bed, bed_of
 from tests.unit.config.rules.entry_rules_setup import with_entry

@@ -17,12 +17,12 @@ from chaos.entries import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.model.web.entry import DnsChange, DnsDutyState, DnsRecordSet, SiteCertificate
-from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
 from flightmode.parts.entry.api.report_cache import EntryReportCache
-from flightmode.parts.entry.rules.certificate_renewal import build_subject
-from flightmode.parts.entry.steward.certificate_duty import CertificateDuty
-from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.certificates.acme.subprocess_client import ChildAuthority
+from flightmode.parts.entry.certificates.duty import CertificateDuty
+from flightmode.parts.entry.certificates.http_challenge import HttpChallengeCheck
+from flightmode.parts.entry.certificates.rules.renewal import build_subject
+from flightmode.parts.entry.state.records import EntryRecords
 from flightmode.steward.loop import StewardClocks
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of

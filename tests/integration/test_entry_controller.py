@@ -10,7 +10,7 @@ from flightmode.errors import HaproxyRefuses
 from flightmode.model.web.entry import EntryOrders, EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.model.web.floating_address import OWN_HOOK, FloatingSettings
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
-from flightmode.parts.entry.rules.order_acceptance import LOWER_AFTER_S
+from flightmode.parts.entry.haproxy.rules.orders import LOWER_AFTER_S
 from flightmode.pki import CertificateAuthority
 from tests.integration.entry_bed import Node, bed_of, controller_of
 from tests.wait import WAIT_S, until
@@ -40,7 +40,7 @@ async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
 ) -> None:
     now_s = 0.0
     # The clock jumps, so two slow answers of nginx would count as a long silence.
-    monkeypatch.setattr("flightmode.parts.entry.controller.nginx_watch.SILENT_S", 3600)
+    monkeypatch.setattr("flightmode.parts.entry.haproxy.nginx_watch.SILENT_S", 3600)
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         controller = controller_of(bed.entries["web1"], lambda: now_s)
         bed.ship("web1", domains=(DOMAIN, f"new.{DOMAIN}"))

@@ -14,8 +14,8 @@ from aiohttp import web
 from chaos.entries import Entry
 from flightmode.model.web.access_log import SOCKET
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
-from flightmode.parts.entry.rules.haproxy_access_log import DATAGRAM_BYTES, parse_datagram
-from flightmode.parts.entry.rules.haproxy_lanes import HEAVY_LANE
+from flightmode.parts.entry.haproxy.rules.access_log import DATAGRAM_BYTES, parse_datagram
+from flightmode.parts.entry.haproxy.rules.lanes import HEAVY_LANE
 from tests.integration.entry_bed import Answer, App, Bed, bed_of
 from tests.wait import NEVER_S, until
 

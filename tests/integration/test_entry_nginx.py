@@ -16,8 +16,8 @@ from yarl import URL
 from chaos.entries import DOMAIN
 from flightmode.model.web.entry import EntryRequests, MachineDrain
 from flightmode.model.web.nginx_paths import SERVED, STATIC
-from flightmode.parts.entry.controller.nginx_watch import SILENT_S
-from flightmode.parts.entry.rules import haproxy_state
+from flightmode.parts.entry.haproxy.nginx_watch import SILENT_S
+from flightmode.parts.entry.haproxy.rules import stats
 from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import until
 
@@ -138,13 +138,13 @@ async def test_uploads_end_before_they_fill_the_disk(tmp_path: Path, monkeypatch
         yield BODY
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 1)
+    monkeypatch.setattr(stats, "SPARE_BYTES", 1)
     async with bed_of(tmp_path, 1) as bed:
         upload = asyncio.create_task(bed.ask("web1", "/upload", "POST", data=never_end()))
         step = bed.controllers["web1"].reconcile_once
         await until(step, "the upload is under way", holds=lambda each: each.under_way == 1)
         assert (await step()).under_way == 1
-        monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
+        monkeypatch.setattr(stats, "SPARE_BYTES", 2**62)
         await until(step, "the upload has ended", holds=lambda each: each.under_way == 0)
         with suppress(aiohttp.ClientError):
             assert (await upload).status >= 500

@@ -14,9 +14,9 @@ import pytest
 
 from flightmode.model.web.entry import EntryRequests, MachineDrain
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
-from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS
-from flightmode.parts.entry.rules.haproxy_lanes import HEAVY_LANE, LATE_COUNTER, SITE_TABLE
-from flightmode.parts.entry.rules.haproxy_state import count_active_requests
+from flightmode.parts.entry.haproxy.rules.config import CUSTOMERS
+from flightmode.parts.entry.haproxy.rules.lanes import HEAVY_LANE, LATE_COUNTER, SITE_TABLE
+from flightmode.parts.entry.haproxy.rules.stats import count_active_requests
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.integration.wsgi_servers import is_listening, run_server
 from tests.wait import until

@@ -15,7 +15,7 @@ from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceM
 from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.model.web.staging_site import StagingSite, authorization_header, digest_password
 from flightmode.parts.app.operations.staging_probe import StagingProbe, find_problem
-from flightmode.parts.entry.rules import haproxy_state
+from flightmode.parts.entry.haproxy.rules import stats
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.wait import until
 
@@ -126,7 +126,7 @@ async def check_full_disk(bed: Bed, machine: str) -> None:
     headers = {"Host": NAME, **LOGIN}
     upload = asyncio.create_task(bed.ask(machine, "/", "POST", headers=headers, data=never_end()))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
+        patch.setattr(stats, "SPARE_BYTES", 2**62)
         await until(look, "the upload has ended")
     with suppress(aiohttp.ClientError):
         assert (await upload).status >= 500

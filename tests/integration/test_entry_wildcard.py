@@ -17,7 +17,7 @@ from flightmode.errors import DutyLost
 from flightmode.model.web.entry import EntryRequests
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.hooks import steward as wiring
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state.records import EntryRecords
 from flightmode.pki import write_private
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of

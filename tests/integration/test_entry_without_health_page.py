@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from flightmode.model.web.entry import EntryRequests, MachineDrain
-from flightmode.parts.entry.rules.probe_streaks import UNCHECKED, ProbeResult
-from flightmode.parts.entry.steward.https_probe import HttpsProbe
+from flightmode.parts.entry.state.https_probe import HttpsProbe
+from flightmode.parts.entry.state.rules.probe_streaks import UNCHECKED, ProbeResult
 from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import WAIT_S, until
 

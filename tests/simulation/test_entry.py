@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.parts.entry.rules import address_health, dns_change_ledger, next_dns_change
-from flightmode.parts.entry.steward import dns_duty as writer
+from flightmode.parts.entry.dns import duty as writer
+from flightmode.parts.entry.dns.rules import ledger, next_change
+from flightmode.parts.entry.state.rules import address_health
 from simulator.entry.checkers import RETURNS_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run
@@ -122,9 +123,9 @@ def test_seeds(seed: int) -> None:
         (writer, "DOUBT_S", 0.0, LATE_REMOVAL, "E1"),
         (writer, "_LASTS_S", 30.0, (DEAD,), "E2"),
         (address_health, "VOTES", 1, ONE_BAD_ROUTE, "E3"),
-        (next_dns_change, "_is_spare_healthier", lambda *_: True, APPLICATION_DOWN, "E3"),
-        (dns_change_ledger, "CALM_S", 10.0, (DEAD,), "E4"),
-        (dns_change_ledger, "CALM_S", 600.0, (DEAD,), "E5"),
+        (next_change, "_is_spare_healthier", lambda *_: True, APPLICATION_DOWN, "E3"),
+        (ledger, "CALM_S", 10.0, (DEAD,), "E4"),
+        (ledger, "CALM_S", 600.0, (DEAD,), "E5"),
     ],
 )
 def test_a_planted_bug_is_found(

@@ -6,8 +6,9 @@ import pytest
 
 from flightmode.errors import HookFailed
 from flightmode.model.web.entry import EntryMachine
-from flightmode.parts.entry.rules import address_health, floating_holder_choice
-from flightmode.parts.entry.steward import floating_duty as duty
+from flightmode.parts.entry.floating import duty
+from flightmode.parts.entry.floating.rules import holder
+from flightmode.parts.entry.state.rules import address_health
 from simulator.entry.floating import TROUBLED_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run
@@ -82,7 +83,7 @@ def test_seeds(seed: int) -> None:
         (duty, "_LASTS_S", 30.0, DEAD, "F1"),
         (address_health, "VOTES", 1, BAD_ROUTE, "F3"),
         (
-            floating_holder_choice,
+            holder,
             "hook_interval_s",
             lambda r, *_, **__: 2.0 if r.problem else 9e9,
             LATE_CALL,

@@ -49,9 +49,13 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("flightmode/postgres/proxy_library/",): (f"{_IN}test_proxy_library_install.py", f"{_IN}proxy/replay/"),
     ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),
     (
-        "flightmode/parts/entry/rules/",
-        "flightmode/parts/entry/controller/",
-        "flightmode/parts/entry/steward/",
+        "flightmode/parts/entry/state/",
+        "flightmode/parts/entry/dns/",
+        "flightmode/parts/entry/certificates/",
+        "flightmode/parts/entry/floating/",
+        "flightmode/parts/entry/haproxy/",
+        "flightmode/parts/entry/drain/",
+        "flightmode/parts/entry/checks/rules/",
     ): (f"{_IN}test_entry_bench.py",),
     ("flightmode/operations/rollout/", "flightmode/operations/upgrade_release_or_os.py"): (
         "tests/hosts/test_upgrade.py",

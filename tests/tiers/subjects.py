@@ -43,7 +43,7 @@ SUBJECTS: Mapping[str, str] = {
     "major-upgrade": (
         "major/ major_upgrade major_upgrade_on_a_cluster major_answers major_d* major_rehearsal backups/test_major_"
     ),
-    "nodes": "move page_of_two_lost",
+    "nodes": "move page_of_two_lost drain/test_leaving_machines",
     "os": "automatic_updates debian_* fresh_updates half_installed_packages small_machines uutils",
     "owner": "owner",
     "packaging": "dependencies install install_from_git laptop_wheels old_python",
@@ -61,7 +61,7 @@ SUBJECTS: Mapping[str, str] = {
     "store": "store etcd_* conformance_etcd short_records",
     "tutorial": "three_servers tutorial",
     "undo": "undo* integration/test_changes.py restorer row_sessions",
-    "upgrade": "checks/test_oldest_supported_release released_names rollout/ stored_data/ upgrade",
+    "upgrade": "checks/test_oldest_supported_release released_names rollout/ stored_data/ upgrade drain/test_temporary",
     "witness": "witness_wal/ witness_* wal_program complete_standby forced_failover_* long_solo",
     "workers": "worker* *_workers",
 }

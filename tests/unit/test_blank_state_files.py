@@ -11,7 +11,7 @@ from flightmode.daemon.agent import machine_id
 from flightmode.errors import FlightmodeError
 from flightmode.model.backups.stanza import UPGRADES
 from flightmode.parts.app.operations.static_store import collect_releases
-from flightmode.parts.entry.controller.last_accepted_config import EntryStateDir
+from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile
 from flightmode.pki import read_secret, write_private
 from flightmode.pki.revoked_serials import read_shipped_serials

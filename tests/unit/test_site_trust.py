@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from flightmode.errors import SiteCertificateInvalid
 from flightmode.model.web.entry import EntrySite
-from flightmode.parts.entry.steward.https_probe import HttpsProbe
+from flightmode.parts.entry.state.https_probe import HttpsProbe
 from flightmode.pki.site_certificate_pinning import certificate_to_pin, find_distrust_reason, merge_pins
 from flightmode.pki.validate_site_certificate import validate_and_order_pem
 from tests.wait import NEVER_S

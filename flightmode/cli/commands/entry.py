@@ -19,8 +19,9 @@ from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
-from flightmode.parts.entry.operations import drain as wishes
-from flightmode.parts.entry.operations.node_requests import fetch_overview, wait_until_ready
+from flightmode.parts.entry.checks.readiness import wait_until_ready
+from flightmode.parts.entry.drain import commands as wishes
+from flightmode.parts.entry.state.node_requests import fetch_overview
 from flightmode.shell_template import sh
 
 Machine = Annotated[str, typer.Argument(help="A machine that runs the application.", metavar="MACHINE")]
@@ -58,7 +59,7 @@ def entry(
     """
     if wait:
         # Imported here, because no other verb needs dnspython.
-        from flightmode.parts.entry.operations.public_url import list_public_url_problems
+        from flightmode.parts.entry.checks.public_url import list_public_url_problems
 
         report = make_progress_printer(json=json, words=err)
         fetch_site = None if skip_fetch else partial(list_public_url_problems, load_cluster_dir(config))

@@ -27,7 +27,7 @@ from flightmode.operations.backups.parse_time import parse_deadline
 from flightmode.operations.clients.api import decode_status
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.preflight_fly_land import FlightSummary, alert_ended_s
-from flightmode.parts.entry.rules.preflight import UPLOADS
+from flightmode.parts.entry.checks.rules.preflight import UPLOADS
 
 Until = Annotated[
     str, typer.Option("--until", help='When you are back: "2026-12-27 18:00", "18:00" or "2 days".', metavar="TIME")

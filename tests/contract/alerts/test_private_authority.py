@@ -16,7 +16,7 @@ from flightmode.alerts.channels.apprise_channel import AppriseChannel
 from flightmode.alerts.channels.http_client import ProviderHttpClient
 from flightmode.alerts.channels.port import Notification
 from flightmode.errors import NotDelivered
-from flightmode.parts.entry.acme.http_transport import AcmeNetwork
+from flightmode.parts.entry.certificates.acme.http_transport import AcmeNetwork
 from flightmode.provision.release.https_download import download_file
 
 

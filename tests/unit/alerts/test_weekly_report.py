@@ -9,7 +9,7 @@ from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 from tests.unit.alerts.weekly_report_setup import Cluster, no_tokens
 from tests.unit.health.flight_facts_setup import NOW
-from tests.unit.parts.entry.rules.overviews import WELL
+from tests.unit.parts.entry.overviews import WELL
 from tests.unit.views import STATE
 
 

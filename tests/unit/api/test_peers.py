@@ -12,8 +12,8 @@ from flightmode.api.routes.context import ApiContext
 from flightmode.api.state.traffic_report_inbox import ReportInbox
 from flightmode.parts.entry.api.routes import build_entry_part
 from tests.unit.api.app_setup import Face
-from tests.unit.api.routes.entry_setup import Node
 from tests.unit.asgi import call
+from tests.unit.parts.entry.api.routes_setup import Node
 from tests.wait import until
 
 

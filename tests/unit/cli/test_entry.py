@@ -26,19 +26,22 @@ from flightmode.model.web.entry import (
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.parts.entry.api.report_cache import EntryReportCache
+from flightmode.parts.entry.checks import public_url, readiness
+from flightmode.parts.entry.checks.readiness import PublicUrlProblem
+from flightmode.parts.entry.drain import commands
 from flightmode.parts.entry.hooks.health import HOOKS
-from flightmode.parts.entry.operations import drain, node_requests, public_url
-from flightmode.parts.entry.operations.node_requests import EntryWaitResult, PublicUrlProblem
-from flightmode.parts.entry.rules.drain_progress import PendingCondition
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state import node_requests
+from flightmode.parts.entry.state.node_requests import EntryWaitResult
+from flightmode.parts.entry.state.records import EntryRecords
+from flightmode.parts.entry.state.rules.overview import PendingCondition
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.app_setup import Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.entry_setup import ACCESS
 from tests.unit.asgi import call
 from tests.unit.commands import Ran, flightmode
 from tests.unit.config.parsing_setup import GOOD
-from tests.unit.parts.entry.rules.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, probes, report
+from tests.unit.parts.entry.api.routes_setup import ACCESS
+from tests.unit.parts.entry.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, probes, report
 from tests.unit.views import WALL_S
 
 ENTRY = f"""
@@ -135,7 +138,7 @@ def world(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytes
     made.config.write_text(GOOD + ENTRY)
     monkeypatch.setattr(ClusterClient, "_send_request", staticmethod(made.ask))
     monkeypatch.setattr(node_requests, "POLL_S", 0)
-    monkeypatch.setattr(node_requests, "FETCH_EVERY_S", 0)
+    monkeypatch.setattr(readiness, "FETCH_EVERY_S", 0)
     monkeypatch.setattr(public_url.PublicUrlCheck, "list_problems", made.fetch_site)
     monkeypatch.setattr("flightmode.operations.clients.submit_and_await_request.fast_client_context", lambda *_: None)
     monkeypatch.setattr("flightmode.operations.clients.submit_and_await_request.operator_tls_context", lambda *_: None)
@@ -224,7 +227,7 @@ def test_the_time_limit_grows_with_the_names(
     site = replace(SITE, domains=(*SITE.domains, "www.example.org"), publish_s=60)
     world.entries = EntryReportCache(site, world.records, lambda: 0.0, lambda: WALL_S)
     pending = (PendingCondition("dns", "web1", "the provider is slow"),)
-    monkeypatch.setattr(drain, "wait_for_rule", AsyncMock(return_value=EntryWaitResult(WELL, pending, 0.0)))
+    monkeypatch.setattr(commands, "wait_for_rule", AsyncMock(return_value=EntryWaitResult(WELL, pending, 0.0)))
     assert f"after {limit_s} s" in world.types(verb, "web1", "--json").error["message"]
 
 

@@ -12,9 +12,9 @@ from flightmode.health.finding import Finding, Level
 from flightmode.health.preflight import show_findings
 from flightmode.model.app.app_report import AppReport
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
-from flightmode.parts.entry.operations.node_requests import describe_wait
-from flightmode.parts.entry.rules.drain_progress import list_undrain_waits
-from flightmode.parts.entry.rules.haproxy_state import NOT_CHECKED_YET
+from flightmode.parts.entry.drain.rules.progress import list_undrain_waits
+from flightmode.parts.entry.haproxy.rules.stats import NOT_CHECKED_YET
+from flightmode.parts.entry.state.node_requests import describe_wait
 from tests.unit.health.flight_setup import GOOD, against
 from tests.unit.health.sites import SHOP, Shop
 

@@ -13,7 +13,7 @@ from flightmode.daemon.api import expected_reporters
 from flightmode.daemon.duties import alert_duties, backup_duties, database_duties
 from flightmode.daemon.duties.service_proof_duty import list_required_services
 from flightmode.errors import NoRoomForCopy
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state.records import EntryRecords
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.steward.duty import DutyPlacement
 from flightmode.steward.website_probe import MonitoredPage

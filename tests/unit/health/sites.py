@@ -25,7 +25,7 @@ from flightmode.model.web.entry import (
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.parts.entry.api.status import entry_status
 from flightmode.parts.entry.hooks.health import HOOKS
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from tests.unit.views import NOW_S, WALL_S, store, view
 
 DAY_S = 86400.0

@@ -18,7 +18,7 @@ from flightmode.model.monitoring.status import FullStatus, StatusProcess
 from flightmode.operations.checks.not_green_reasons import describe_unexplained_processes
 from flightmode.parts.app.rules.worker_findings import check_workers
 from flightmode.parts.dashboard.api.live_view import DashboardFacts, ViewerRights, render_parts
-from flightmode.parts.entry.rules.site_facts import DEAD_S, SiteFacts
+from flightmode.parts.entry.state.rules.site_facts import DEAD_S, SiteFacts
 from tests.unit.alerts.rules.watch import ALONE, Watch
 from tests.unit.health.flight_setup import GOOD, NOW, against, busy
 from tests.unit.health.needs_setup import ALL, PAUSED, SOLO, votes

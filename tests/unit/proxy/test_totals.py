@@ -4,8 +4,8 @@ from typing import Any
 
 from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
-from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS
-from flightmode.parts.entry.rules.haproxy_state import RequestCounts, update_request_counts
+from flightmode.parts.entry.haproxy.rules.config import CUSTOMERS
+from flightmode.parts.entry.haproxy.rules.stats import RequestCounts, update_request_counts
 from flightmode.proxy.cumulative_stats import TotalsAccumulator
 
 

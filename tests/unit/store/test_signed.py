@@ -25,7 +25,7 @@ from flightmode.parts.app.rules.release_orders import fail_order
 from flightmode.parts.app.store.records import ReleaseRecords
 from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.state.records import EntryRecords
 from flightmode.store import codec, keys
 from flightmode.store.alert_requests import FLIGHT_REQUEST
 from flightmode.store.port import Delete, Put

@@ -48,7 +48,7 @@ from flightmode.parts.app.operations.restart import restart_everywhere
 from flightmode.parts.app.operations.trusted_release_digests import compute_digest
 from flightmode.parts.app.rules.release_comparison import begin_watch, is_rollback_automatic, order_by_customers
 from flightmode.parts.app.rules.release_orders import close_trial, has_unfinished_trial, watch_return
-from flightmode.parts.entry.operations.node_requests import fetch_overview
+from flightmode.parts.entry.state.node_requests import fetch_overview
 
 OpenRunner = Callable[[str, Mapping[str, Any]], Awaitable[MachineLink]]
 """Connects to a machine's runner, whose steps then have these settings."""

@@ -11,7 +11,7 @@ from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.rules.release_comparison import SwitchObservation, is_database_well
-from flightmode.parts.entry.operations.node_requests import POLL_S, fetch_overview
+from flightmode.parts.entry.state.node_requests import POLL_S, fetch_overview
 
 __all__ = ["CustomerJudge", "TrialVerdict"]
 

@@ -29,10 +29,9 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.operations.deploy_connections import DeployMachines
 from flightmode.parts.app.operations.deploy_rules import Problem
-from flightmode.parts.entry.operations.node_requests import fetch_overview, post_request, wait_for_rule
-from flightmode.parts.entry.rules import drain_progress, drain_requests
-from flightmode.parts.entry.rules.drain_progress import PendingCondition
-from flightmode.parts.entry.rules.overview_queries import classify_entries, has_fresh_records
+from flightmode.parts.entry.drain.rules import progress, wishes
+from flightmode.parts.entry.state.node_requests import fetch_overview, post_request, wait_for_rule
+from flightmode.parts.entry.state.rules.overview import PendingCondition, classify_entries, has_fresh_records, is_app_up
 from flightmode.shell_template import sh
 
 _STORED_WITHIN_S: Final = 60.0
@@ -106,7 +105,7 @@ class DeployTraffic:
                 self._warn_of_downtime(machine, "without a web entry, nothing can be drained")
             return
         revision = overview.wishes_revision
-        if drain_progress.find_drain(overview, machine) is None:
+        if progress.find_drain(overview, machine) is None:
             may_pause = at_any_cost or len(self._machines.present) == 1
 
             def rule(now: EntryOverview) -> Sequence[PendingCondition]:
@@ -136,7 +135,7 @@ class DeployTraffic:
         """Wait until the entries follow, and then for `app.stop_s`: a WebSocket may never end."""
 
         def list_waits(now: EntryOverview) -> Sequence[PendingCondition]:
-            return drain_progress.list_drain_waits(now, MachineDrain(machine, app_only=True), revision)
+            return progress.list_drain_waits(now, MachineDrain(machine, app_only=True), revision)
 
         def list_entry_waits(now: EntryOverview) -> Sequence[PendingCondition]:
             return [condition for condition in list_waits(now) if condition.topic != "requests"]
@@ -157,7 +156,7 @@ class DeployTraffic:
         if overview is None or cluster is None:
             await self._record_drain(machine, None)
             return None
-        request = drain_progress.find_drain(overview, machine)
+        request = progress.find_drain(overview, machine)
         revision = overview.wishes_revision
         is_drained_by_user = request is not None and not self._is_own_drain(request)
         if machine in self._machines.record.drained and not is_drained_by_user:
@@ -174,14 +173,14 @@ class DeployTraffic:
 
         def rule(now: EntryOverview) -> Sequence[PendingCondition]:
             # DNS follows by itself.  An entry that is down does not concern the application.
-            waits = drain_progress.list_undrain_waits(now, machine, revision)
+            waits = progress.list_undrain_waits(now, machine, revision)
             return [condition for condition in waits if condition.topic not in ("dns", "floating", "entry")]
 
         waited = await wait_for_rule(cluster, overview, rule, FOLLOW_S, self._report)
         if any(condition.topic != "application" for condition in waited.left):
             raise DeployUnfinished(f"{machine} was not seen to get requests again:{waited.pending_text}")
         complaints = "\n".join(condition.text for condition in waited.left)
-        if complaints and drain_requests.is_app_up(machine, classify_entries(waited.seen).living):
+        if complaints and is_app_up(machine, classify_entries(waited.seen).living):
             # Its own entry reaches it.  So the link between the machines is at fault.
             self._report(Caution(f"The release works, but {complaints}. See `flightmode entry`."))
             return None
@@ -192,7 +191,7 @@ class DeployTraffic:
         overview = await self._read_entry_overview(machine)
         cluster = self.cluster
         if overview and cluster and _can_drain(overview, machine):
-            request = drain_progress.find_drain(overview, machine)
+            request = progress.find_drain(overview, machine)
             if request is None:
                 await self._request_drain(cluster, overview, machine)
             if request is None or self._is_own_drain(request):
@@ -268,7 +267,7 @@ async def hurry_entries(cluster: ClusterClient | None) -> None:
 
 def _can_drain(overview: EntryOverview, machine: str) -> bool:
     try:
-        drain_requests.add_drain(overview.wishes, MachineDrain(machine, app_only=True), overview)
+        wishes.add_drain(overview.wishes, MachineDrain(machine, app_only=True), overview)
     except DrainRefused:
         return False
     return True
@@ -277,7 +276,7 @@ def _can_drain(overview: EntryOverview, machine: str) -> bool:
 def _has_customers(overview: EntryOverview, machine: str, *, is_up: bool) -> bool:
     """Whether a restart could fail requests.  `is_up` counts if an entry may serve in silence."""
     entries = classify_entries(overview)
-    known = drain_requests.is_app_up(machine, entries.living)
+    known = is_app_up(machine, entries.living)
     serves = is_up and bool(entries.unknown) if known is None else known
     return serves and overview.wishes.maintenance is None
 

@@ -18,7 +18,7 @@ from flightmode.model.web.page_answers import (
     MachineAnswers,
     PageAnswers,
 )
-from flightmode.parts.entry.rules.overview_queries import REPORT_FRESH_S
+from flightmode.parts.entry.state.rules.overview import REPORT_FRESH_S
 
 ENOUGH_ERRORS: Final = 10
 """Fewer prove nothing."""

@@ -39,7 +39,7 @@ from flightmode.parts.dashboard.api.restore_window import describe_restore_windo
 from flightmode.parts.dashboard.api.sources import DashboardSources
 from flightmode.parts.drills.rules.preflight import DrillFacts, build_drill_readiness
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
+from flightmode.parts.entry.checks.rules.preflight import EntryPreflightFacts, build_entry_readiness
 from flightmode.store import codec
 
 _PARTS: Final = ("headline", "alerts", "ready", "restore", "machines", "findings", "deeds")

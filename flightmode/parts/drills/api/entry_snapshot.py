@@ -6,8 +6,8 @@ from typing import Final
 from flightmode.health.facts import CustomerEvidence
 from flightmode.parts.drills.rules.cluster_snapshot import DrillEntrySnapshot
 from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules.floating_drain_progress import floating_address_holder
-from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts, site_facts_of
+from flightmode.parts.entry.floating.rules.progress import floating_address_holder
+from flightmode.parts.entry.state.rules.site_facts import EntryMachineFacts, SiteFacts, site_facts_of
 
 _CHANGE_S: Final = 12.0
 """What a slow DNS provider needs for each further record."""

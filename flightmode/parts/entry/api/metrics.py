@@ -7,7 +7,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from flightmode.health.facts import CustomerEvidence
 from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules.site_facts import site_facts_of
+from flightmode.parts.entry.state.rules.site_facts import site_facts_of
 
 _SERVING: Final = "flightmode_entry_serving"
 _IN_DNS: Final = "flightmode_entry_in_dns"

@@ -16,10 +16,10 @@ from flightmode.errors import StoreError
 from flightmode.model.drills.drill_fault import DrillFaultKind, FaultOrder
 from flightmode.model.web.entry import EntryOrders, EntryProbes, EntryReport, EntrySite
 from flightmode.model.web.entry_overview import AWAITED_S, EntryOverview, LatestEntryReport
-from flightmode.parts.entry.rules.address_health import ProbeFreshness
-from flightmode.parts.entry.rules.drain_requests import drop_stale_drains
-from flightmode.parts.entry.rules.overview_queries import RECORDS_FRESH_S, REPORT_FRESH_S
-from flightmode.parts.entry.store.records import EntryRecords, EntryState
+from flightmode.parts.entry.drain.rules.wishes import drop_stale_drains
+from flightmode.parts.entry.state.records import EntryRecords, EntryState
+from flightmode.parts.entry.state.rules.address_health import ProbeFreshness
+from flightmode.parts.entry.state.rules.overview import RECORDS_FRESH_S, REPORT_FRESH_S
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import keys
 

@@ -32,8 +32,8 @@ from flightmode.parts.entry.api.endpoint_definitions import (
 from flightmode.parts.entry.api.metrics import collect_entry_metrics
 from flightmode.parts.entry.api.report_cache import EntryReportCache
 from flightmode.parts.entry.api.status import entry_status
-from flightmode.parts.entry.rules import drain_requests
-from flightmode.parts.entry.rules.site_facts import SiteFacts, site_facts_of
+from flightmode.parts.entry.drain.rules import wishes
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts, site_facts_of
 from flightmode.store import codec
 from flightmode.store.audit_log import read_audit_log
 from flightmode.store.port import Compare, Put
@@ -76,20 +76,18 @@ class EntryRoutes:
         by = caller_of(request).name
         drain = MachineDrain(body.machine, by, self.entries.wall_s(), body.app_only, body.is_behind)
         what = f"drain {body.machine}"
-        return await self._store_request(
-            request, what, lambda w: drain_requests.add_drain(w, drain, self.entries.overview())
-        )
+        return await self._store_request(request, what, lambda w: wishes.add_drain(w, drain, self.entries.overview()))
 
     async def undrain(self, request: Request) -> Response:
         machine, site = ((await bodies.parse_body(request, UndrainBody)).machine, self.entries.site)
         what = f"undrain {machine}"
-        return await self._store_request(request, what, lambda w: drain_requests.remove_drain(w, machine, site))
+        return await self._store_request(request, what, lambda w: wishes.remove_drain(w, machine, site))
 
     async def set_maintenance(self, request: Request) -> Response:
         is_on = (await bodies.parse_body(request, MaintenanceBody)).on
         wanted = MaintenanceMode(caller_of(request).name, self.entries.wall_s()) if is_on else None
         what = f"maintenance {'on' if is_on else 'off'}"
-        return await self._store_request(request, what, lambda w: drain_requests.set_maintenance(w, wanted))
+        return await self._store_request(request, what, lambda w: wishes.set_maintenance(w, wanted))
 
     async def request_dns_trial(self, request: Request) -> Response:
         await bodies.parse_body(request, TrialBody)

@@ -1,8 +1,8 @@
 """The web entry's part of /status."""
 
 from flightmode.model.monitoring.status import StatusEntry, StatusEntryMachine
-from flightmode.parts.entry.rules.overload_findings import describe_absorbed_overload
-from flightmode.parts.entry.rules.site_facts import EntryMachineFacts, SiteFacts
+from flightmode.parts.entry.haproxy.rules.lanes_findings import describe_absorbed_overload
+from flightmode.parts.entry.state.rules.site_facts import EntryMachineFacts, SiteFacts
 
 
 def entry_status(entry: SiteFacts) -> StatusEntry:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Any
 
-from flightmode.parts.entry.floating.cloud_hook_helpers import CloudApi, FatalCloudError, RetryableCloudError, main
+from flightmode.parts.entry.floating.cloud_api import CloudApi, FatalCloudError, RetryableCloudError, main
 from flightmode.signals import reset_signals
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from flightmode.parts.entry.floating.cloud_hook_helpers import CloudApi, FatalCloudError, RetryableCloudError, main
+from flightmode.parts.entry.floating.cloud_api import CloudApi, FatalCloudError, RetryableCloudError, main
 from flightmode.signals import reset_signals
 
 

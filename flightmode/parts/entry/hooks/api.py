@@ -10,7 +10,7 @@ def _start(api: ApiContext, node: ApiNode) -> ApiPart:
     from flightmode.machine.live_app_settings import AppSettingsFollower
     from flightmode.parts.entry.api.report_cache import EntryReportCache
     from flightmode.parts.entry.api.routes import build_entry_part
-    from flightmode.parts.entry.store.records import EntryRecords
+    from flightmode.parts.entry.state.records import EntryRecords
 
     site = site_of(node.config)
     assert site is not None

@@ -1,9 +1,12 @@
 """The checks of the web entry."""
 
 from flightmode.health.facts import CheckStage, HealthHooks
-from flightmode.parts.entry.rules import certificate_findings, dns_findings, findings, floating_findings
-from flightmode.parts.entry.rules.overload_findings import add_heavy_traffic, list_overload_notices
-from flightmode.parts.entry.rules.soften_proxy_findings import soften_bypassed_findings
+from flightmode.parts.entry.certificates.rules import findings as certificate_findings
+from flightmode.parts.entry.checks.rules import findings
+from flightmode.parts.entry.checks.rules.proxy_findings import soften_bypassed_findings
+from flightmode.parts.entry.dns.rules import findings as dns_findings
+from flightmode.parts.entry.floating.rules import findings as floating_findings
+from flightmode.parts.entry.haproxy.rules.lanes_findings import add_heavy_traffic, list_overload_notices
 
 HOOKS = HealthHooks(
     checks={

@@ -6,9 +6,9 @@ from flightmode.health.preflight import PartReadiness
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.hooks import ReportHooks
 from flightmode.operations.local.progress_events import Report
-from flightmode.parts.entry.operations.node_requests import fetch_address_changes
-from flightmode.parts.entry.operations.preflight_facts import collect_entry_facts
-from flightmode.parts.entry.rules.preflight import build_entry_readiness
+from flightmode.parts.entry.checks.preflight_facts import collect_entry_facts
+from flightmode.parts.entry.checks.rules.preflight import build_entry_readiness
+from flightmode.parts.entry.state.node_requests import fetch_address_changes
 
 
 async def _test_readiness(cluster: ClusterClient, config: Config, report: Report) -> PartReadiness:

@@ -17,22 +17,22 @@ from flightmode.health.preflight_facts import FlightExpectations
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_overview import PATH, EntryOverview
 from flightmode.model.web.floating_address import OWN_HOOK, SECRET
-from flightmode.parts.entry.acme.subprocess_client import ChildAuthority
-from flightmode.parts.entry.dns.build_provider import build_dns_provider, build_name_server_reader, probe_dns_provider
-from flightmode.parts.entry.floating.run_address_hook import HookProgram
-from flightmode.parts.entry.rules.certificate_renewal import build_subject, needs_dns_challenge
-from flightmode.parts.entry.rules.overview_queries import IDLE_READ_S
-from flightmode.parts.entry.rules.preflight import EntryPreflightFacts, build_entry_readiness
-from flightmode.parts.entry.steward.certificate_duty import CertificateDuty, Obstacle
-from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
-from flightmode.parts.entry.steward.dns_duty import DnsWriter
-from flightmode.parts.entry.steward.dns_write_test_duty import DnsTrial
-from flightmode.parts.entry.steward.floating_duty import FloatingAddressDuty
-from flightmode.parts.entry.steward.http_challenge_precheck import HttpChallengeCheck
-from flightmode.parts.entry.steward.https_probe import HttpsProbe
-from flightmode.parts.entry.steward.probe_duty import EntryProbeDuty
-from flightmode.parts.entry.steward.state_cache import EntryStateCache
-from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.entry.certificates.acme.subprocess_client import ChildAuthority
+from flightmode.parts.entry.certificates.dns_challenge import DnsChallenge
+from flightmode.parts.entry.certificates.duty import CertificateDuty, Obstacle
+from flightmode.parts.entry.certificates.http_challenge import HttpChallengeCheck
+from flightmode.parts.entry.certificates.rules.renewal import build_subject, needs_dns_challenge
+from flightmode.parts.entry.checks.rules.preflight import EntryPreflightFacts, build_entry_readiness
+from flightmode.parts.entry.dns.duty import DnsWriter
+from flightmode.parts.entry.dns.providers.build import build_dns_provider, build_name_server_reader, probe_dns_provider
+from flightmode.parts.entry.dns.trial_duty import DnsTrial
+from flightmode.parts.entry.floating.address_hook import HookProgram
+from flightmode.parts.entry.floating.duty import FloatingAddressDuty
+from flightmode.parts.entry.state.https_probe import HttpsProbe
+from flightmode.parts.entry.state.probe_duty import EntryProbeDuty
+from flightmode.parts.entry.state.records import EntryRecords
+from flightmode.parts.entry.state.rules.overview import IDLE_READ_S
+from flightmode.parts.entry.state.snapshot import EntryStateCache
 from flightmode.pki.private_files import read_private_text
 from flightmode.steward.duty import Duty
 from flightmode.steward.hooks import AskNodes, StewardHooks, StewardSetup

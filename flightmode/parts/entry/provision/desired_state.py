@@ -8,9 +8,9 @@ from flightmode.config.derived.derived_values import api_url
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.web import entry_controller_settings
 from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY, RULES
-from flightmode.parts.entry.provision import health_path_precheck
-from flightmode.parts.entry.provision import units as entry_units
-from flightmode.parts.entry.provision.floating_address import hook_packages
+from flightmode.parts.entry.floating.provision import hook_packages
+from flightmode.parts.entry.haproxy.provision import health_path_precheck
+from flightmode.parts.entry.haproxy.provision import units as entry_units
 from flightmode.provision.desired.desired_state import (
     PROXY,
     PUBLIC,

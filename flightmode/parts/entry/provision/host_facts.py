@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY
-from flightmode.parts.entry.provision.units import DEBIAN_HAPROXY, TABLE
+from flightmode.parts.entry.haproxy.provision.units import DEBIAN_HAPROXY, TABLE
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 

@@ -26,8 +26,8 @@ from flightmode.model.cluster.member import NodeKind
 from flightmode.model.text.plural import format_count
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, PAGE_BYTES
-from flightmode.parts.entry.dns.credentials import TESTED, check_credentials, check_provider
-from flightmode.parts.entry.provision.floating_address import read_hook_files
+from flightmode.parts.entry.dns.providers.credentials import TESTED, check_credentials, check_provider
+from flightmode.parts.entry.floating.provision import read_hook_files
 from flightmode.pki import CertificateAuthority, app_certificates, read_private_text
 from flightmode.pki.certificate_checks import extract_certificates
 from flightmode.pki.entry_certificates import issue_entry_certificate

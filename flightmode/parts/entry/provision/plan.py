@@ -6,8 +6,8 @@ from flightmode.config import Config
 from flightmode.model.drills.drill_fault import ENTRY_RUNNER
 from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, STATE_DIR, USER
-from flightmode.parts.entry.provision import nginx_unit
-from flightmode.parts.entry.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, TABLE
+from flightmode.parts.entry.haproxy.provision import nginx_unit
+from flightmode.parts.entry.haproxy.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, TABLE
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
 from flightmode.provision.desired.systemd_units import PROXY_HOME

@@ -22,7 +22,7 @@ def build_job_duty(setup: StewardSetup) -> Duty:
         if not config.entry.domains:
             return ()
         # Imported here, because a cluster without an entry does not need it.
-        from flightmode.parts.entry.store.records import EntryRecords
+        from flightmode.parts.entry.state.records import EntryRecords
 
         records = EntryRecords(setup.store, config.cluster.name)
         return tuple(sorted(each.machine for each in (await records.read()).wishes.value.drains))

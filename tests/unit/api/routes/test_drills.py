@@ -30,7 +30,7 @@ from flightmode.parts.drills.rules.schedule import find_due_request
 from flightmode.parts.drills.rules.state_machine import DrillStep
 from flightmode.parts.drills.steward.duty import DrillDuty
 from flightmode.parts.drills.store.records import DrillRecords
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.steward.loop import StewardClocks
 from flightmode.store import codec, keys
 from flightmode.store.alert_requests import FLIGHT_REQUEST, ReachTest
@@ -39,10 +39,10 @@ from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.app_setup import APPS, NAMES, TOKEN, Face
 from tests.unit.api.apps import make_app
-from tests.unit.api.routes.entry_setup import Node
 from tests.unit.asgi import Reply, call
 from tests.unit.health.sites import A2, Shop
 from tests.unit.parts.drills.rules.steps_setup import NIGHTLY, in_fault
+from tests.unit.parts.entry.api.routes_setup import Node
 from tests.unit.views import NOW_S, POLICY, POSITION, WALL_S, view
 
 ACCESS = AccessControl(TOKEN, NAMES, apps=APPS, deputies=frozenset(("deputy.al",)))

@@ -30,7 +30,7 @@ from flightmode.parts.app.operations.lock_scripts import BUSY
 from flightmode.parts.app.operations.pack_git_commit import PackedRelease
 from flightmode.parts.app.provision.worker_commands import PAUSE_WORKERS, RESUME_WORKERS
 from flightmode.parts.app.release_probe.facts import MARK
-from flightmode.parts.entry.rules import drain_requests
+from flightmode.parts.entry.drain.rules import wishes
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
 from tests.unit.config.text.entry_edit_setup import TEXT
@@ -239,9 +239,9 @@ class Site:
         if not self.etcd_answers:
             raise StoreUnknown("etcd does not answer")
         if path == DRAIN_PATH:
-            self.wishes = drain_requests.add_drain(self.wishes, MachineDrain(**body, wall_s=self.wall_s), self.seen())
+            self.wishes = wishes.add_drain(self.wishes, MachineDrain(**body, wall_s=self.wall_s), self.seen())
         else:
-            self.wishes = drain_requests.remove_drain(self.wishes, body["machine"], self.web)
+            self.wishes = wishes.remove_drain(self.wishes, body["machine"], self.web)
             self.broken |= {self.hosts[body["machine"]].current} & {self.breaks_with_customers}
         self.happened(f"{path.rpartition('/')[2]} {body['machine']}")
         return NodeResponse(node, 202, {"revision": 1})

@@ -27,7 +27,7 @@ from flightmode.parts.app.operations.apply_app_settings import AppUpdate
 from flightmode.parts.app.operations.restart import Act
 from flightmode.parts.app.provision import firewall, runner_units, unit_change_commands, worker_monitoring
 from flightmode.parts.app.provision.temporary_files import render_tmp_removal
-from flightmode.parts.entry.operations import remove_entries
+from flightmode.parts.entry.provision import remove_entries
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import HostPlan

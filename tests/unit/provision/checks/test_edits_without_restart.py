@@ -19,7 +19,7 @@ from flightmode.errors import StepFailed
 from flightmode.machine.live_app_settings import AppSettingsFollower, LiveAppSettings
 from flightmode.parts.app.hooks.api import HOOKS
 from flightmode.parts.entry.hooks.api import HOOKS as ENTRY
-from flightmode.parts.entry.rules.site_facts import site_facts_of
+from flightmode.parts.entry.state.rules.site_facts import site_facts_of
 from flightmode.provision.apply import run_plans
 from flightmode.provision.checks.edits_without_restart import (
     FOLLOWED_APP_KEYS,

@@ -33,7 +33,7 @@ from flightmode.model.traffic.customer_verdict import CustomerVerdict, HarmCause
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
 from flightmode.model.web.access_log import HeavyTraffic
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
 from flightmode.parts.history.hooks.health import HOOKS

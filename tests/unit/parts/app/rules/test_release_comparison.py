@@ -36,9 +36,9 @@ from flightmode.parts.app.rules.release_comparison import (
     is_rollback_automatic,
     order_by_customers,
 )
-from flightmode.parts.entry.rules.site_facts import SiteFacts
+from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.store import codec
-from tests.unit.parts.entry.rules.overviews import WELL, heard, report
+from tests.unit.parts.entry.overviews import WELL, heard, report
 from tests.unit.views import WALL_S, view
 
 PAGE = 7

@@ -10,7 +10,7 @@ from flightmode.model.web.entry import (
     MaintenanceMode,
 )
 from flightmode.model.web.floating_address import FloatingSettings
-from flightmode.parts.entry.floating.anycast_announcer import EVERY_S, AnycastAnnouncer
+from flightmode.parts.entry.floating.announcer import EVERY_S, AnycastAnnouncer
 
 MACHINES = tuple(EntryMachine(name, name, ("192.0.2.1",)) for name in ("ams", "fra"))
 SITE = EntrySite(("shop.example",), MACHINES, floating=FloatingSettings("203.0.113.9", "bird", True))

@@ -15,8 +15,8 @@ import pytest
 from flightmode.errors import HookFailed
 from flightmode.model.web.entry import EntryMachine
 from flightmode.model.web.floating_address import FloatingSettings
-from flightmode.parts.entry.floating import cloud_hook_helpers, digitalocean, hetzner
-from flightmode.parts.entry.floating.run_address_hook import HookProgram
+from flightmode.parts.entry.floating import cloud_api, digitalocean, hetzner
+from flightmode.parts.entry.floating.address_hook import HookProgram
 
 TOKEN, ADDRESS, OWN, WANTED = "token-of-the-test", "203.0.113.9", "192.0.2.57", 57
 Answer = tuple[int, Any]
@@ -111,7 +111,7 @@ class Cloud:
 
     def assign(self, address: str = ADDRESS, own: str = OWN, token: str = TOKEN) -> None:
         step = hetzner.assign_address if self.name == "hetzner" else digitalocean.assign_address
-        cloud_hook_helpers.retry_until_done(step, cloud_hook_helpers.CloudApi(self.url, token, 28.0), address, [own])
+        cloud_api.retry_until_done(step, cloud_api.CloudApi(self.url, token, 28.0), address, [own])
 
 
 def serving(state: Cloud) -> HTTPServer:
@@ -137,7 +137,7 @@ def serving(state: Cloud) -> HTTPServer:
 def provider(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloud]:
     slept_s: list[float] = []
     clock = SimpleNamespace(sleep=slept_s.append, monotonic=lambda: sum(slept_s))
-    monkeypatch.setattr(cloud_hook_helpers, "time", clock)
+    monkeypatch.setattr(cloud_api, "time", clock)
     state = Cloud(request.param)
     with serving(state) as server:
         state.url = f"http://127.0.0.1:{server.server_port}/v1"
@@ -168,27 +168,27 @@ def test_hetzner_unassigns_only_on_demand_and_finds_an_ipv6_address(provider: Cl
 @pytest.mark.parametrize("provider", ["hetzner"], indirect=True)
 def test_a_private_address_must_be_that_of_only_one_server(provider: Cloud) -> None:
     provider.assign(own="10.0.0.20")
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match="several servers"):
+    with pytest.raises(cloud_api.FatalCloudError, match="several servers"):
         provider.assign(own="10.0.0.7")
     assert provider.holder == 20
 
 
 def test_a_lasting_lock_ends_with_its_reason_after_few_requests(provider: Cloud) -> None:
     provider.troubles = ["locked"] * 100
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match="already"):
+    with pytest.raises(cloud_api.FatalCloudError, match="already"):
         provider.assign()
     assert provider.requests < 50
 
 
 def test_a_refusal_is_not_repeated_and_says_why(provider: Cloud) -> None:
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match="HTTP 401: unable to authenticate"):
+    with pytest.raises(cloud_api.FatalCloudError, match="HTTP 401: unable to authenticate"):
         provider.assign(token="revoked")
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match=r"with the address 198\.51\.100\.1"):
+    with pytest.raises(cloud_api.FatalCloudError, match=r"with the address 198\.51\.100\.1"):
         provider.assign(own="198.51.100.1")
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match=r"no Floating IP|not found"):
+    with pytest.raises(cloud_api.FatalCloudError, match=r"no Floating IP|not found"):
         provider.assign("203.0.113.10")
     provider.troubles = ["region"]
-    with pytest.raises(cloud_hook_helpers.FatalCloudError, match="another region"):
+    with pytest.raises(cloud_api.FatalCloudError, match="another region"):
         provider.assign()
     assert (provider.posts, provider.holder) == (1, 1)
 

@@ -7,7 +7,7 @@ import pytest
 from flightmode.errors import HookFailed
 from flightmode.model.web.entry import EntryMachine
 from flightmode.model.web.floating_address import FloatingSettings
-from flightmode.parts.entry.floating.run_address_hook import HookProgram
+from flightmode.parts.entry.floating.address_hook import HookProgram
 from tests.wait import NEVER_S
 
 AMS = EntryMachine("ams", "10.0.0.1", ("192.0.2.1", "2001:db8::1"))

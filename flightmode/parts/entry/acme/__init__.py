@@ -1,1 +1,0 @@
-"""Orders certificates from an ACME authority."""

@@ -1,0 +1,1 @@
+"""The implementation of `certificates/port.py`, with certbot's ACME library in a child process."""

@@ -1,0 +1,1 @@
+"""Pure rules: when a certificate is ordered, and the findings about certificates."""

@@ -1,0 +1,1 @@
+"""Pure rules: the findings about the entries, and their lines in `preflight`."""

@@ -1,0 +1,1 @@
+"""The implementations of `dns/port.py`."""

@@ -1,0 +1,1 @@
+"""Pure rules: the next change to DNS, the ledger, the failover trial and the findings."""

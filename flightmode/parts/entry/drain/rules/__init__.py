@@ -1,0 +1,1 @@
+"""Pure rules: whether a drain is allowed, and when it is complete."""

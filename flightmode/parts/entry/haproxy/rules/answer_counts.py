@@ -1,0 +1,65 @@
+"""Renders the rules that count each application's answers by page and client, and reads their table.
+
+Only the router knows the machine, but its three counters belong to the lanes.  So it names the machine in a
+header, and the frontend `https` counts.  That also counts a request once, at the entry that the customer has reached.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+from zlib import crc32
+
+from flightmode.model.web.page_answers import CLIENT_GROUPS
+from flightmode.parts.entry.haproxy.rules.lanes import PAGE_KEY
+
+ANSWERS_TABLE: Final = "answers"
+ANSWERS_SECTION: Final = f"""backend {ANSWERS_TABLE}
+    stick-table type string len 128 size 4k expire 20s store gpc0,gpc1
+"""
+"""The controller reads it every five seconds, so it need not remember much."""
+SERVER_HEADER: Final = "X-Flightmode-Server"
+UNANSWERED_HEADER: Final = "X-Flightmode-Unanswered"
+"""Tells an entry's 502 or 503 from one that the application has sent."""
+COUNT_RULES: Final = f"""http-request set-var(txn.page) "{PAGE_KEY}"
+    http-request set-var-fmt(txn.asked) \
+%[method,bytes(0,8)]:%[var(txn.page)]/%[var(txn.client),ipmask(32,64),xxh32,mod({CLIENT_GROUPS})]
+    http-response track-sc2 res.hdr({SERVER_HEADER}),concat(/,txn.asked) table {ANSWERS_TABLE} \
+if {{ status 200:399 500:599 }}
+    http-response sc-inc-gpc0(2) if {{ status lt 500 }}
+    http-response sc-inc-gpc1(2) if {{ status ge 500 }}"""
+"""For each backend of the frontend `https` that takes customers to an application."""
+_ROW: Final = re.compile(r" key=([^/ ]+)/(\S+)/(\d+) .* gpc0=(\d+) gpc1=(\d+)$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class AnswerKey:
+    machine: str
+    page: int
+    client_group: int
+
+
+AnswerTable = Mapping[AnswerKey, tuple[int, int]]
+"""The good answers and the errors, since each key was made."""
+
+
+def render_server_naming(exempt: str) -> str:
+    """Render the rules of a frontend that chooses an application.  `exempt` is an ACL's condition.
+
+    A 503 of an entry is a refusal, which says nothing about the application.
+    """
+    return f"""http-request set-var(txn.names_server) bool(1) unless {exempt}
+    http-after-response del-header {SERVER_HEADER}
+    http-after-response set-header {SERVER_HEADER} %[srv_name] if {{ var(txn.names_server) -m found }}
+    http-after-response del-header {SERVER_HEADER} if {{ status 503 }} {{ res.hdr({UNANSWERED_HEADER}) -m found }}"""
+
+
+def parse_answer_table(text: str, machine_by_server: Mapping[str, str]) -> AnswerTable:
+    """Parse the answer to `show table`.  Rows of other servers are left out."""
+    table: dict[AnswerKey, tuple[int, int]] = {}
+    for server, page, group, good, errors in _ROW.findall(text):
+        if server in machine_by_server and int(group) < CLIENT_GROUPS:
+            key = AnswerKey(machine_by_server[server], crc32(page.encode()), int(group))
+            known_good, known_errors = table.get(key, (0, 0))
+            table[key] = (known_good + int(good), known_errors + int(errors))
+    return table

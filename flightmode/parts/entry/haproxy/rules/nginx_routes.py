@@ -1,0 +1,98 @@
+"""Renders the parts of HAProxy's configuration that lead to nginx, and back.
+
+A request for a static file goes to nginx just before the application.  A body of unknown length
+goes there at once, without the router: HAProxy 2.6.12 can hang on the chunks of another HAProxy,
+because they fill its buffer exactly (github.com/haproxy/haproxy/issues/2262).
+
+What nginx does not answer comes back at the frontend `from-nginx`, and goes on to an application.
+"""
+
+from typing import Final
+
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.nginx_paths import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
+from flightmode.parts.entry.haproxy.rules.answer_counts import COUNT_RULES, render_server_naming
+from flightmode.parts.entry.haproxy.rules.lanes import render_lane_choice, render_lane_routes
+from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
+
+BODIES: Final = "bodies"
+"""The backend of the customers whose body nginx collects.  Its server is `nginx`.
+
+In a backend of the staging site, the server with this name does that.
+"""
+VIA_NGINX: Final = "{ var(txn.via) -m found }"
+"""Holds in a backend of the staging site for a request that goes to nginx."""
+RETURN_HEADER: Final = "X-Forwarded-Return"
+"""Names the backend of a request that comes back from nginx.  Clients can't send it."""
+_IS_FILE: Final = "METH_GET static !health !upgrade"
+UNSIZED_ACLS: Final = """acl sized req.hdr(content-length) -m found
+    acl has_body req.hdr(transfer-encoding) -m found
+    acl has_body req.body_len gt 0"""
+"""HTTP/2 has no header for such a body.  The frontend `https` has waited for its first bytes."""
+
+
+def render_files_route(files_condition: str = "") -> str:
+    """Render a frontend's rule for static files.  It needs the ACLs of `render_file_acls`."""
+    return f"use_backend files if {_IS_FILE}{files_condition}"
+
+
+def render_staging_routes(settings: EntrySettings, backend: str, *, has_files: bool) -> str:
+    """Render the rules inside a backend of the staging site.  Requests return to `backend`.
+
+    Only the site's own machine has its files.
+    """
+    is_file = f"{_IS_FILE} !returned" if has_files else "FALSE"
+    return f"""{render_file_acls(settings)}
+    acl returned fe_name from-nginx
+    {UNSIZED_ACLS}
+    http-request set-var(txn.via) str(bodies) if has_body !sized !returned
+    http-request set-var(txn.via) str(files) if {is_file}
+    http-request set-header {RETURN_HEADER} {backend} if {VIA_NGINX}
+    use-server files if {{ var(txn.via) -m str files }}
+    use-server {BODIES} if {{ var(txn.via) -m str bodies }}
+    server files {quote_socket(settings, STAGING_FILES_SOCKET)} weight 0 pool-max-conn 0
+    server {BODIES} {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
+
+
+def render_file_acls(settings: EntrySettings) -> str:
+    """Render the ACLs that tell a request for a static file."""
+    prefixes = [f"acl static path_beg -- {quote_word(each)}" for each in settings.site.static]
+    return "\n    ".join(
+        (
+            *(prefixes or ["acl static always_false"]),
+            f"acl health pathq -m str -- {quote_word(settings.site.health_path)}",
+            "acl upgrade req.hdr(upgrade) -m found",
+        )
+    )
+
+
+def render_nginx_sections(settings: EntrySettings, to_customer: str, default: str, *others: str) -> str:
+    """Render nginx's backends, and the frontend that leads on to one of these backends.
+
+    `to_customer` are the rules for a response that leaves the entry.
+    """
+    patience = f"""timeout server {round(settings.site.timeout_s * 1000) + 12000}ms
+    # Each try waits a second, so a request outlasts a restart of nginx.
+    retries 12"""
+    returns = "\n    ".join(f"use_backend {each} if {{ var(txn.return) -m str {each} }}" for each in others)
+    has_backend = f"{{ req.hdr({RETURN_HEADER}) -m str {' '.join(others)} }}"
+    return f"""backend files
+    {patience}
+    server nginx {quote_socket(settings, FILES_SOCKET)} pool-max-conn 0
+
+backend {BODIES}
+    {patience}
+    {to_customer}
+    {COUNT_RULES}
+    server nginx {quote_socket(settings, BODIES_SOCKET)} pool-max-conn 0
+
+frontend from-nginx
+    bind {quote_socket(settings, RETURN_SOCKET)} mode 600
+    {render_server_naming(has_backend)}
+    {render_lane_choice(settings.site, settings.machine, has_backend)}
+    http-request set-var(txn.return) req.hdr({RETURN_HEADER})
+    http-request del-header {RETURN_HEADER}
+    {returns}
+    {render_lane_routes(settings.site)}
+    default_backend {default}
+"""

@@ -1,0 +1,75 @@
+"""Reads and writes the records of the web entry."""
+
+from dataclasses import dataclass, field
+
+from flightmode.errors import RecordUnreadable
+from flightmode.model.drills.drill import EntryFault
+from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
+from flightmode.model.web.floating_address import FloatingRecord
+from flightmode.store import codec, keys
+from flightmode.store.port import Compare, Put, Store, StoredRecord, StoreSnapshot
+
+
+@dataclass(frozen=True, slots=True)
+class EntryState:
+    """All records of the entry, from one linearizable read."""
+
+    revision: int
+    wishes: StoredRecord[EntryRequests]
+    dns: StoredRecord[DnsDutyState]
+    certificate: StoredRecord[SiteCertificate]
+    probes: tuple[EntryProbes, ...]
+    """The probes of any age: `parts/entry/state/rules/address_health.py` tells which are fresh."""
+    trials: tuple[DnsProviderTrial, ...]
+    floating: StoredRecord[FloatingRecord]
+    fault: EntryFault = field(default_factory=EntryFault)
+
+
+@dataclass(frozen=True, slots=True)
+class EntryRecords:
+    """The entry's part of the store.  Every method raises StoreError."""
+
+    store: Store
+    cluster: str
+
+    async def read(self) -> EntryState:
+        """Read all records.  An unreadable one is an error, so that nobody overwrites it."""
+        taken = await self.store.read(keys.entry_prefix(self.cluster))
+        return EntryState(
+            taken.revision,
+            self._decode_record(taken, EntryRequests, "wishes"),
+            self._decode_record(taken, DnsDutyState, "dns"),
+            self._decode_record(taken, SiteCertificate, "certificate"),
+            self._decode_node_records(taken, EntryProbes, "probes"),
+            self._decode_node_records(taken, DnsProviderTrial, "trials"),
+            self._decode_record(taken, FloatingRecord, "floating"),
+            codec.load_from_snapshot(EntryFault, taken, keys.entry_record(self.cluster, "fault")) or EntryFault(),
+        )
+
+    async def compare_and_swap[T](self, before: StoredRecord[T], value: T) -> StoredRecord[T] | None:
+        """Write the record, unless it has changed since `before`.  Then return None."""
+        compare, put = Compare(before.key, before.revision), Put(before.key, codec.dump(value))
+        done = await self.store.commit((compare,), (put,))
+        return StoredRecord(before.key, value, done.revision) if done.succeeded else None
+
+    async def write_node_record(self, value: EntryProbes | DnsProviderTrial) -> None:
+        """Write a node's own record."""
+        kind = "probes" if isinstance(value, EntryProbes) else "trials"
+        key = keys.entry_record(self.cluster, kind, value.node)
+        await self.store.commit((), (Put(key, codec.dump(value)),))
+
+    def _decode_record[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> StoredRecord[T]:
+        key = keys.entry_record(self.cluster, name)
+        entry = taken.entries.get(key)
+        if entry is None:
+            return StoredRecord(key, kind(), 0)
+        value = codec.load_if_readable(kind, entry.value)
+        if value is None:
+            # The decoder's own message quotes the record, which may hold a private key.
+            raise RecordUnreadable(f"this release can't read {key}")
+        return StoredRecord(key, value, entry.mod_revision)
+
+    def _decode_node_records[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> tuple[T, ...]:
+        below = f"{keys.entry_record(self.cluster, name)}/"
+        found = (codec.load_from_snapshot(kind, taken, key) for key in taken.entries if key.startswith(below))
+        return tuple(each for each in found if each is not None)

@@ -1,0 +1,1 @@
+"""Pure rules that judge the probes and read the overview."""

@@ -1,1 +1,0 @@
-"""The duties of the web entry: probes, DNS records and the certificate."""

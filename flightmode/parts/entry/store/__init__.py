@@ -1,1 +1,0 @@
-"""What etcd stores for the web entry."""
