@@ -50,7 +50,7 @@ class ActionNotApplied(AgentError):
 
 
 class StaleDecision(ActionNotApplied):
-    """The term changed between the decision and the act."""
+    """The term changed between the decision and the action."""
 
     code = "FM621"
     retry = True

@@ -26,8 +26,8 @@ _STYLES: Final = {DrillVerdict.PASSED: "green", DrillVerdict.FAILED: "bold red",
 _STEPS: Final = {
     DrillPhase.GUARD: "the guard checks the cluster",
     DrillPhase.READY: "the writers start",
-    DrillPhase.FAULT: "the fault is on",
-    DrillPhase.BACK: "the cluster becomes whole again",
+    DrillPhase.FAULT: "the fault is active",
+    DrillPhase.BACK: "the cluster recovers",
     DrillPhase.COUNT: "the writers look for each acknowledged row",
 }
 _LABEL: Final = 13

@@ -40,7 +40,7 @@ def entry_json(seen: EntryOverview) -> dict[str, object]:
 def render_entry_status(seen: EntryOverview) -> RenderableType:
     """Render the verdict, what is missing, the machines, the addresses, and notes."""
     missing = list_readiness_waits(seen)
-    verdict = "not all is in order" if missing else "every machine serves"
+    verdict = "something needs your attention" if missing else "every machine serves"
     return Group(
         _printable_text(f"{', '.join(seen.site.domains)}: {verdict}", f"bold {'yellow' if missing else 'green'}"),
         *(_printable_text(f"- {each.text}", "yellow") for each in missing),

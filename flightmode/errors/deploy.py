@@ -45,7 +45,7 @@ class MigrationFailed(ProvisionError):
 
 
 class ReleaseUnhealthy(ProvisionError):
-    """The application did not become healthy after a restart. A new release was taken back."""
+    """The application did not become healthy after a restart. A new release was rolled back."""
 
     code = "FM824"
     exit_status = 65
@@ -53,7 +53,7 @@ class ReleaseUnhealthy(ProvisionError):
 
 
 class DeployUnfinished(StepFailed):
-    """A deploy has stopped on its way. Run the same command again to continue."""
+    """A deploy was interrupted. Run the same command again to continue."""
 
     code = "FM825"
 
@@ -152,7 +152,7 @@ class CiSecretNotRevoked(ProvisionError):
 
 
 class ChangeUnsettled(DeployUnfinished):
-    """It is not settled which release the machines should have."""
+    """The target release of the machines is undetermined."""
 
     code = "FM884"
 

@@ -12,7 +12,7 @@ class NotASpare(InterfaceError):
 
 
 class DisasterDrillFailed(InterfaceError):
-    """The backups did not give a working cluster. A real disaster would fail in the same way."""
+    """The backups could not be restored to a working cluster. A real disaster would fail in the same way."""
 
     code = "FM541"
     exit_status = 1

@@ -49,7 +49,7 @@ class NoEntry(EntryError):
 
 
 class EntryUnfinished(EntryError):
-    """The entries were not seen to finish in time. What you asked for stays in force."""
+    """The entries did not confirm the change in time. What you asked for stays in force."""
 
     code = "FM733"
     exit_status = 75

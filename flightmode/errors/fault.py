@@ -4,7 +4,7 @@ from flightmode.errors.cli_and_api import InterfaceError
 
 
 class FaultRefused(InterfaceError):
-    """A machine can't make a drill's fault, or will not. Nothing was done."""
+    """A machine can't inject a drill's fault, or refuses to. Nothing was done."""
 
     code = "FM535"
     exit_status = 69

@@ -29,7 +29,7 @@ class ImportFailed(InterfaceError):
 
 
 class CopyDiffers(InterfaceError):
-    """The copy was not seen to equal its source. Don't switch your application to it."""
+    """The copy could not be verified against its source. Don't switch your application to it."""
 
     code = "FM573"
     exit_status = 1

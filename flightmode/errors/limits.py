@@ -67,7 +67,7 @@ class VacuumHeldBack(AlertOnly):
 
 
 class LimitsUnknown(AlertOnly):
-    """The things that run out could not be measured, so nobody would be warned of them."""
+    """Resource usage (IDs, sequences, inodes) could not be measured, so nobody would be warned of exhaustion."""
 
     code = "FM988"
     hint = "flightmode explain FM988"

@@ -20,7 +20,7 @@ class MajorRehearsalFailed(ProvisionError):
 
 
 class MajorGivenUp(ProvisionError):
-    """The cluster gave the upgrade of PostgreSQL up. The old version has every commit."""
+    """The cluster aborted the upgrade of PostgreSQL. The old version has every commit."""
 
     code = "FM855"
     exit_status = 75

@@ -69,7 +69,7 @@ class FailoverWorked(AlertOnly):
 
 
 class UpgradeGivenUp(AlertOnly):
-    """A major upgrade was given up. The cluster keeps its old version, with every commit."""
+    """A major upgrade was aborted. The cluster keeps its old version, with every commit."""
 
     code = "FM616"
     hint = "flightmode status"
@@ -153,7 +153,7 @@ class ServiceSilent(AlertOnly):
 
 
 class HeartbeatLost(AlertOnly):
-    """The outside service does not take the heartbeat, so it can't tell you of a total outage."""
+    """The outside service does not accept the heartbeat, so it can't tell you of a total outage."""
 
     code = "FM964"
     hint = "flightmode explain FM964"

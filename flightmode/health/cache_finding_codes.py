@@ -11,7 +11,7 @@ class CacheDown(Shortfall):
 
 
 class CacheAlone(Shortfall):
-    """A server of the cache is no replica that could take over."""
+    """A cache server is not a replica that could take over."""
 
     code = "FM781"
     hint = "flightmode explain FM781"

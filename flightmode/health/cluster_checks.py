@@ -94,7 +94,7 @@ def _advise_starting_machines(facts: HealthFacts) -> str:
     assert state is not None
     others = (each.name for each in facts.policy.nodes)
     silent = [name for name in others if name not in (facts.node, state.leader) and not facts.is_reporting(name)]
-    leader = f"the primary {state.leader}{', which ran alone,' if state.mode is CommitMode.SOLO else ''}"
+    leader = f"the primary {state.leader}{', which had no synchronous standby,' if state.mode is CommitMode.SOLO else ''}"
     who = f"{' and '.join((leader, *silent))} {'are' if silent else 'is'} silent"
     text = f"{who}. Start the machines: the cluster then continues by itself, and loses nothing"
     if facts.store.reachable:
@@ -110,7 +110,7 @@ def _describe_next_step(facts: HealthFacts, lost: str) -> str:
     state = facts.state
     assert state is not None
     alone = state.mode is CommitMode.SOLO
-    text = f"the primary {lost}{', which ran alone,' if alone else ''} is silent: "
+    text = f"the primary {lost}{', which had no synchronous standby,' if alone else ''} is silent: "
     text += "it is down or cut off. "
     if alone:
         return (

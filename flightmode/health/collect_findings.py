@@ -72,7 +72,7 @@ _CHECKS: Final[tuple[HealthCheck | CheckStage, ...]] = (
 def collect_findings(facts: HealthFacts) -> tuple[Finding, ...]:
     """Return all findings, first those that hurt customers now, then the other alarms.
 
-    Empty means that customers are served, and that the next single failure costs nothing.
+    Empty means that customers are served, and that the cluster can survive any single failure.
     """
     hooks = facts.evidence.expected.hooks
     found: Iterable[Finding] = (each for check in _list_checks(hooks) for each in check(facts))
@@ -115,12 +115,12 @@ def summarize_health(facts: HealthFacts, findings: tuple[Finding, ...]) -> str:
         doubt = "your site is not up yet" if is_new else "it is unknown whether all your customers are served"
         return f"{serves}, but {doubt}"
     if not findings:
-        return f"{serves}, and the next single failure costs nothing"
+        return f"{serves}, and the cluster can survive any single failure"
     alarms = {each.code for each in findings if each.level == Level.ALARM}
     if StandbyWasAhead.code in alarms:
         return f"{serves}, but it may lack commits that your customers have made"
     if alarms & WORK_STOPS and alarms <= WORK_STOPS | EXPIRIES:
-        return f"{serves} and your customers are served, but a worker does not do its work"
+        return f"{serves} and your customers are served, but a worker is not processing tasks"
     if alarms and alarms <= EXPIRIES:
         return f"{serves} and your customers are served, but a certificate expires soon"
     if alarms:

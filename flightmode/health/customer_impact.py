@@ -100,7 +100,7 @@ def _missing_report_finding(facts: HealthFacts, name: str, report: Heard | None,
         return _silent_proxy_finding(name, report, ago_s)
     host, ready = (dict(expected.apps)[name], (member.readiness for member in facts.reporting_databases()))
     if is_alive or any(each is not None and host in each.clients for each in ready):
-        text = f"the proxy on {name} does not report what its clients get"
+        text = f"the proxy on {name} does not report its clients' errors and wait times"
         return lacks.CustomersUnseen.build_finding(text, name)
     if is_awaited:
         text = f"the proxy on {name} has not reported yet: it may not be installed"

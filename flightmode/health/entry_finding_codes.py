@@ -14,7 +14,7 @@ class EntryDown(Shortfall):
 
 
 class EntrySilent(Shortfall):
-    """A web entry does not report, so it is unknown what its customers get."""
+    """A web entry does not report, so it is unknown whether its customers are served."""
 
     code = "FM742"
     hint = "systemctl status flightmode-entry"
@@ -113,7 +113,7 @@ class RecordsWrong(Shortfall):
 
 
 class DnsUnmanaged(Shortfall):
-    """flightmode.toml names no DNS provider, so nothing leads customers away from a dead entry."""
+    """flightmode.toml names no DNS provider, so a dead entry's address stays in DNS."""
 
     code = "FM759"
     hint = "flightmode explain FM759"

@@ -20,7 +20,7 @@ class ServiceOutOfReach(Shortfall):
 
 
 class ServiceUnproved(Shortfall):
-    """A node has not shown recently that it can use the services that it needs to take over."""
+    """A node has not verified recently that it can use the services that it needs to take over."""
 
     code = "FM626"
     hint = "flightmode explain FM626"
@@ -43,7 +43,7 @@ def check_services_reachable(facts: HealthFacts) -> Iterator[Finding]:
             yield ServiceUnproved.build_finding(text, name)
         proofs = records.get(name, ())
         if failed := [f"{each.need} ({each.problem})" for each in proofs if each.has_failed]:
-            text = f"{name} can't {', nor '.join(failed)}: that work stops when it falls to {name}"
+            text = f"{name} can't {', nor '.join(failed)}: that work stops if {name} takes it over"
             yield ServiceOutOfReach.build_finding(text, name)
         old = [each for each in proofs if not (each.has_failed or each.is_fresh(facts.wall_s))]
         if old:
@@ -56,4 +56,4 @@ def _describe_doubt(proof: ServiceProof, wall_s: float) -> str:
         return f"the last try failed: {proof.problem}" if proof.failures else proof.problem
     if proof.good_wall_s is None:
         return "not tried yet"
-    return f"last shown {humanize_duration(abs(wall_s - proof.good_wall_s))} ago"
+    return f"last verified {humanize_duration(abs(wall_s - proof.good_wall_s))} ago"

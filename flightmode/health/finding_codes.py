@@ -11,7 +11,7 @@ from flightmode.health.finding import Finding, Level
 
 
 class Shortfall(AgentError):
-    """The next failover would lack something."""
+    """The cluster is not ready for a failover."""
 
     code = "FM650"
     exit_status = 1
@@ -101,7 +101,7 @@ class WritesFail(Shortfall):
 
 
 class CustomersUnseen(Shortfall):
-    """A proxy or a website is not measured, so it is unknown what those customers get."""
+    """A proxy or a website is not measured, so it is unknown whether its customers are served."""
 
     code = "FM686"
     hint = "flightmode explain FM686"

@@ -16,8 +16,8 @@ from flightmode.model.monitoring.first_aid import (
 _CHECKED_S: Final = 40.0
 """By then a remedy for a pool has its outcome, unless the primary's machine has failed meanwhile."""
 _TITLES: Final = {
-    RemedyKind.CANCEL: "First aid cancelled a statement that held your customers up.",
-    RemedyKind.TERMINATE: "First aid ended a session that held your customers up.",
+    RemedyKind.CANCEL: "First aid cancelled a statement that was blocking your customers.",
+    RemedyKind.TERMINATE: "First aid ended a session that was blocking your customers.",
     RemedyKind.VACUUM: "First aid vacuumed the oldest tables.",
 }
 

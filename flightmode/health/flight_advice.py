@@ -42,7 +42,7 @@ def check_stolen_key_risk(backups: Mapping[str, Any] | None) -> tuple[Finding, .
     if backups is None or backups["newest_wall_s"] is None:
         return ()
     answer = next((x for x in BackupsDestroyable if x == backups.get("destroyable")), BackupsDestroyable.UNKNOWN)
-    risk = judge_key_risk(answer, backups.get("destroyable_reason", "its daily trial has not reported"))
+    risk = judge_key_risk(answer, backups.get("destroyable_reason", "its daily test has not reported"))
     return (
         risk,
         *advise_on_old_versions(backups.get("keeps_versions_forever")),
@@ -83,5 +83,5 @@ def advise_on_api_exposure(*, has_token: bool, is_public: bool) -> Iterator[Find
         text = "the API's token alone can order a failover that loses data: set api.token = false"
         yield advise(text, "flightmode explain close-the-api")
     if is_public:
-        text = "the API shows its status to strangers: set api.public_status = false"
+        text = "the API shows its status without authentication: set api.public_status = false"
         yield advise(text, "flightmode explain close-the-api")

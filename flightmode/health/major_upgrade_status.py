@@ -31,7 +31,7 @@ def describe_upgrade_phase(upgrade: MajorUpgradeRecord) -> str:
         case UpgradePhase.COPYING:
             said = f"{waits}: {upgrade.standby} builds its new directory"
         case UpgradePhase.RETURNING:
-            said = f"the upgrade to {new} was given up, and {upgrade.standby} brings {old} back"
+            said = f"the upgrade to {new} was aborted, and {upgrade.standby} brings {old} back"
         case UpgradePhase.STARTING:
             said = f"{waits}: the new version is starting"
         case UpgradePhase.FINISHING:

@@ -12,7 +12,7 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
 HEARTBEAT_DUTY: Final = "heartbeat"
-HURT: Final = "your customers are hurt"
+HURT: Final = "your customers' requests fail or hang"
 NOBODY: Final = "no alarm would reach anybody"
 _LATE_S: Final = 300.0
 _AWAY_S: Final = 600.0
@@ -41,9 +41,9 @@ def check_heartbeat(ping: HeartbeatPing | None, wall_s: float, *, is_expected: b
         text = f"the outside heartbeat does not arrive: {ping.problem}"
         yield warn(HeartbeatLost, text, customers="If all your machines fail, nobody may be told.", after_s=_AWAY_S)
     elif ping.withheld:
-        yield doubt(f"the outside heartbeat is held back: {ping.withheld}", HeartbeatLost.hint)
+        yield doubt(f"the outside heartbeat is suspended: {ping.withheld}", HeartbeatLost.hint)
     else:
-        yield confirm(f"the outside service took a heartbeat {humanize_duration(max(wall_s - ping.wall_s, 0))} ago")
+        yield confirm(f"the outside service received a heartbeat {humanize_duration(max(wall_s - ping.wall_s, 0))} ago")
 
 
 def reason_to_withhold_ping(status: Status | None) -> str:
@@ -57,8 +57,8 @@ def reason_to_withhold_ping(status: Status | None) -> str:
     if status.customers == CustomerVerdict.SERVED:
         return ""
     if CustomerVerdict.parse(status.customers).hurts_customers:
-        return HURT if status.store_reachable else "your customers seem to be hurt"
+        return HURT if status.store_reachable else "your customers' requests seem to fail or hang"
     # The verdict is unknown or a planned maintenance.
     if status.writes is None or any(each.hurts for each in status.findings):
-        return "no primary is known to serve"
+        return "no primary is known to accept writes"
     return ""

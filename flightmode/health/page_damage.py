@@ -1,4 +1,4 @@
-"""Describes damaged pages: which table, on which node, and whether the other node's copy is sound (B7).
+"""Describes damaged pages: which table, on which node, and whether the other node's copy is intact (B7).
 
 There are two sources. A backup verifies the checksums of the pages that it copies, and each node
 reports the checksum failures of its PostgreSQL and the result of searching its own files. The text
@@ -46,7 +46,7 @@ def describe_page_damage(
     # So far, only the backup has seen the damage.
     if reports and all(report.backup == damaged_backup for report in reports):
         return f"{text}. No node has found the damage on its disk since"
-    return f"{text}. It is not known yet which table it is, or whether the standby's copy is sound"
+    return f"{text}. It is not known yet which table it is, or whether the standby's copy is intact"
 
 
 def _has_recent_failure(report: PageReport, wall_s: float) -> bool:
@@ -62,11 +62,11 @@ def _describe_all_nodes(affected: Sequence[PageReport], reports: Sequence[PageRe
         if report in affected:
             continue
         if damaged_paths and damaged_paths <= set(report.sound):
-            yield f"The copy on {report.node} is sound"
+            yield f"The copy on {report.node} is intact"
         else:
-            yield f"It is not known whether the copy on {report.node} is sound"
+            yield f"It is not known whether the copy on {report.node} is intact"
     if len(reports) == 1:
-        yield "It is not known whether the other node's copy is sound"
+        yield "It is not known whether the other node's copy is intact"
 
 
 def _describe_affected_node(report: PageReport, wall_s: float, *, is_first: bool) -> str:

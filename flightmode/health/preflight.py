@@ -333,7 +333,7 @@ def _check_pending_updates(facts: FlightFacts) -> list[Finding]:
     findings = [*_check_node_updates(facts, overdue), *_check_app_updates(facts, overdue)]
     if findings or overdue:
         return findings
-    return [confirm("no reboot and no security update waits on the nodes")]
+    return [confirm("no reboot or security update is pending on the nodes")]
 
 
 def _check_node_updates(facts: FlightFacts, overdue: Collection[str | None]) -> Iterator[Finding]:

@@ -14,7 +14,7 @@ class ReleaseHurts(Shortfall):
 
 
 class ReleaseWentBack(Shortfall):
-    """A release gave customers server errors, so the cluster went back to the previous one."""
+    """A release caused server errors, so the cluster rolled back to the previous one."""
 
     code = "FM876"
     hint = "flightmode explain FM876"
@@ -29,7 +29,7 @@ class GoingBackFailed(Shortfall):
 
 
 class PreviousReleaseFails(Shortfall):
-    """The cluster went back from a bad release, and the previous one now fails on other pages."""
+    """The cluster rolled back a bad release, and the previous one now fails on other pages."""
 
     code = "FM878"
     hint = "flightmode explain FM878"

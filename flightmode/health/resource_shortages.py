@@ -65,7 +65,7 @@ _OUTAGE_FIRST_S: Final = 30.0
 """The outage's alarm rings within this time, and lists the IDs as its cause."""
 _AFTER_S: Final = {UNKNOWN: 1800.0, CODES[LimitKind.SLOT]: 300.0, CODES[LimitKind.TEMPORARY]: 300.0}
 """These often end by themselves, so a warning waits."""
-_GONE: Final = "Something has run out. Your customers may get errors now."
+_GONE: Final = "A resource is exhausted. Your customers may get errors now."
 _REMEDY: Final = f"flightmode explain {UNKNOWN}"
 _NEEDS_TREND: Final = 0.25
 """A supply that is used up to this fraction must have a trend before it counts as safe."""
@@ -182,7 +182,7 @@ def _report_unmeasured(report: LimitsReport, wall_s: float) -> Iterator[Finding]
 
 def describe_report_subject(node: str) -> str:
     """Name what a report measures."""
-    return f"the inodes and temporary files of {node}" if node else "what runs out in PostgreSQL"
+    return f"the inodes and temporary files of {node}" if node else "PostgreSQL's resource usage"
 
 
 def check_resource_limits(
@@ -195,7 +195,7 @@ def check_resource_limits(
 ) -> Sequence[Finding]:
     """Return each problem, or else that all lasts.  `reports` is None if unreadable."""
     if reports is None:
-        return [doubt("the measurements of what runs out can't be read", _REMEDY)]
+        return [doubt("the measurements of resource usage can't be read", _REMEDY)]
     known, lines = {each.node: each for each in reports}, list[Finding]()
     for node in ("", *machines):
         if node in known:

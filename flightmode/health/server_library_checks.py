@@ -33,7 +33,7 @@ def check_server_library(facts: HealthFacts) -> Iterator[Finding]:
             why = f"backends kept crashing on {sanitize_remote_text(', '.join(use.crashed_on))}"
         else:
             continue
-        text = f"the proxy on {proxy} leaves the server library out on all nodes, {_COST}: {why}"
+        text = f"the proxy on {proxy} has disabled the server library on all nodes, {_COST}: {why}"
         yield ServerLibraryMissing.build_finding(text)
 
 

@@ -47,7 +47,7 @@ def test_status_shows_the_cluster_at_a_glance(shell: Shell) -> None:
     ran = shell("status")
     words = " ".join(ran.out.split())
     assert ran.status == 0
-    assert words.startswith("ams is primary, and the next single failure costs nothing")
+    assert words.startswith("ams is primary, and the cluster can survive any single failure")
     assert "term 4 since" in words
     for name in NODES:
         assert name in words
@@ -155,7 +155,7 @@ def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(shell: Sh
     ran = shell("status")
     words = " ".join(ran.out.split())
     assert (ran.status, "is primary" in words) == (1, False)
-    assert "the primary ams, which ran alone, is silent: it is down or cut off" in words
+    assert "the primary ams, which had no synchronous standby, is silent: it is down or cut off" in words
     assert "none has every commit. Try to bring ams back first" in words
     assert f"the newest may be lost. {EFFECTS} FM653 next: flightmode failover --accept-data-loss" in words
     assert shell("status", "--json").status == 1
@@ -165,7 +165,7 @@ def test_status_says_that_nobody_takes_over_in_a_pause(shell: Shell, nodes: Node
     left_by_its_leader(nodes, PAUSED)
     ran = shell("status")
     words = " ".join(ran.out.split())
-    assert (ran.status, "costs nothing" in words) == (1, False)
+    assert (ran.status, "can survive any single failure" in words) == (1, False)
     assert "the primary ams is silent: it is down or cut off" in words
     assert "fra has every commit and takes over when the pause ends" in words
     assert f"to fail over now. {EFFECTS} FM653 next: flightmode failover --help" in words

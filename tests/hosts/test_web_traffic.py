@@ -156,7 +156,7 @@ def status_and_why_tell_it(site: Shop, lost: str) -> None:
     site.me.until_another_leads(lost)
     shown = site.types("flightmode status", exits=None).out
     assert f"{other_than(lost)} is primary" in shown
-    assert "costs nothing" not in shown
+    assert "can survive any single failure" not in shown
     assert f"the entry on {lost} is down" in shown
     assert f"{lost} is down (not in DNS)" in shown
     assert f"removed {site.address(lost)} ({lost})" in site.types("flightmode why").out

@@ -128,7 +128,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live
     await person.cluster.power_on("fra")
 
     # A failover is refused while the leader may be alive.
-    await misses(person, "ams", ", which ran alone, is silent")
+    await misses(person, "ams", ", which had no synchronous standby, is silent")
     await refuses_an_unsigned_failover(person)
     refused = await person.types("failover")
     assert (refused.status, "--accept-data-loss" in refused.err) == (64, True)

@@ -68,7 +68,7 @@ async def lose_lone_leader(here: Live) -> Damage:
     await here.lab.power_off("fra")
     damage = await pay_and_damage(here, "ams")
     await here.cluster.power_on("fra")
-    await misses(here, "ams", ", which ran alone, is silent")
+    await misses(here, "ams", ", which had no synchronous standby, is silent")
     return damage
 
 

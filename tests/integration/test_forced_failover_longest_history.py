@@ -27,7 +27,7 @@ async def force(here: Live, node: str, lost: str, ledger: range) -> tuple[int, s
     """Lose the leader, and force the other node.  Return how many rows of the ledger it has, and the outcome."""
     await here.lab.power_off(lost)
     await here.cluster.power_on(node)
-    await misses(here, lost, ", which ran alone, is silent")
+    await misses(here, lost, ", which had no synchronous standby, is silent")
     began_s = time.monotonic()
     why = (await here.done("failover", "--accept-data-loss", "--yes", "--json")).json["why"]
     found = len({number for (number,) in await here.sql(node, "SELECT number FROM payments")} & {*ledger})

@@ -28,7 +28,7 @@ async def test_each_history_is_restored_with_its_own_rows() -> None:
         in_fras_time = await write_and_store(here, "fra", "abandoned", 300)
         await here.lab.power_off("fra")
         await here.cluster.power_on("ams")
-        await misses(here, "fra", ", which ran alone, is silent")
+        await misses(here, "fra", ", which had no synchronous standby, is silent")
         repository = here.cluster.directory / "repository"
         away = repository.rename(repository.with_name("away"))
         forced = await here.done("failover", "--accept-data-loss", "--yes", "--without-witness", "--json")

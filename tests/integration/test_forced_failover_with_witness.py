@@ -59,7 +59,7 @@ async def test_the_returned_standby_gets_every_acknowledged_row_from_the_witness
         lost = data.rename(here.home("ams") / "lost")
 
         await here.cluster.power_on("fra")
-        await misses(here, "ams", ", which ran alone, is silent")
+        await misses(here, "ams", ", which had no synchronous standby, is silent")
         forced = await here.done("failover", "--accept-data-loss", "--yes", "--to", "fra", "--json")
         assert acknowledged <= await read_payments(here, "payments")
         completion = forced.json["completion"]

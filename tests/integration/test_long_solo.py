@@ -160,7 +160,7 @@ async def check_overflowing_slot(shop: SoloShop) -> None:
     print(await here.printed())
     await here.lab.power_off("ams")
     await here.cluster.power_on("fra")
-    await misses(here, "ams", ", which ran alone, is silent")
+    await misses(here, "ams", ", which had no synchronous standby, is silent")
     await here.done("failover", "--accept-data-loss", "--yes", "--to", "fra")
     await shop.check_ledger("fra", "payments")
 

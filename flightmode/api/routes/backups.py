@@ -86,9 +86,9 @@ class SecondStorageStatus(ApiAnswer):
     """The second storage, as the leader's steward has last seen it."""
 
     heard_wall_s: float = Field(description="When the steward last reported.")
-    newest_backup: str | None = Field(description="The newest backup that it can restore alone; null: none yet.")
+    newest_backup: str | None = Field(description="The newest backup that it can restore by itself; null: none yet.")
     backup_wall_s: float | None = Field(description="When that backup ended.")
-    newest_wall_s: float | None = Field(description="The newest point in time that it can restore alone; null: none.")
+    newest_wall_s: float | None = Field(description="The newest point in time that it can restore by itself; null: none.")
     complete_wall_s: float | None = Field(
         description="When it last had all that the first storage had, with the older history; null: never yet."
     )
@@ -126,7 +126,7 @@ class Backups(ApiAnswer):
     hindrance: str | None = Field(description="Why no backup can start now.")
     damage: str | None = Field(
         description="Says which table has damaged pages, on which node, and whether the other "
-        "copy is sound (FM977); null: no damage is known."
+        "copy is intact (FM977); null: no damage is known."
     )
     damaged_backup: str | None = Field(
         description="The label of the newest backup, if it has damaged pages. `backups` does not list damaged backups."
@@ -143,14 +143,14 @@ class Backups(ApiAnswer):
         "first, and then itself. The other fields only describe its own backups."
     )
     destroyable: str = Field(description="Whether a node's key could destroy the backups: `yes`, `no` or `unknown`.")
-    destroyable_reason: str = Field(description="What the daily trial of that key has seen.")
+    destroyable_reason: str = Field(description="The result of the daily test of that key.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
     place: str | None = Field(default=None, description="Names the first storage. The fields above describe only it.")
     keeps_versions_forever: bool | None = Field(
         default=None,
         description="Whether the bucket has versioning, and no lifecycle rule that deletes old versions. "
-        "null: it has no versioning, or the daily trial could not tell.",
+        "null: it has no versioning, or the daily test could not tell.",
     )
     second_keeps_versions_forever: bool | None = Field(default=None, description="The same for [backup.second].")
     second: SecondStorageStatus | None = Field(

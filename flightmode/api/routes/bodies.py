@@ -159,7 +159,7 @@ class HealthAnswer(ApiAnswer):
     node: str
     reason: str | None
     green: bool = Field(
-        description="Whether this node sees the whole cluster as green: the next single failure costs nothing."
+        description="Whether this node sees the whole cluster as green: the cluster can survive any single failure."
     )
     lacking: tuple[str, ...] = Field(description="The codes of the findings, if the cluster is not green.")
     speaks: bool | None = Field(

@@ -88,7 +88,7 @@ _GET_READINGS: Final = GET(
 _GET_LIMITS: Final = GET(
     "/limits",
     "limits",
-    "How much is used of the things that run out: IDs, sequences, inodes and more.",
+    "The usage of limited resources: IDs, sequences, inodes and more.",
     {200: "The stewards' latest reports.", 503: ETCD_SILENT},
     LimitsAnswer,
     admits=OWNER_OR_PROXY | WITNESS,

@@ -106,4 +106,4 @@ def ack(
     if json:
         print_json(done)
     else:
-        out.print(f"{done['id']} is yours: nobody else is called")
+        out.print(f"{done['id']} is acknowledged: nobody else is called")

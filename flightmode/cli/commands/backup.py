@@ -100,7 +100,7 @@ def rehearsed(
 
     found = asyncio.run(go())
     if found.get("second") is not None:
-        err.print("this has proven the first storage. The second is rehearsed next: flightmode backup list")
+        err.print("this has verified the first storage. The second is rehearsed next: flightmode backup list")
     if json:
         print_json(found)
     else:

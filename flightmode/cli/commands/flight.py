@@ -145,12 +145,12 @@ def _print_flight_summary(found: FlightSummary) -> None:
 
 def _describe_customer_impact(found: FlightSummary) -> Sequence[str]:
     """Say what customers got.  They noticed nothing only if that was seen all the time."""
-    why = "no steward could tell" if found.is_watched else "without [people], no steward looks"
+    why = "no steward could tell" if found.is_watched else "without [people], no steward checks for alerts"
     times = (
         (found.write_outage_s, "your customers could not save anything for {} in total"),
         (found.degraded_s, "your customers got errors or had to wait for {} in total"),
         (found.unmeasured_s, "for {}, a proxy or a website was not measured"),
-        (found.unknown_s, f"for {{}}, it is unknown what your customers got: {why}"),
+        (found.unknown_s, f"for {{}}, it is unknown whether your customers were served: {why}"),
     )
     lines = [
         text.format(f"{time_s:.1f} s" if time_s < 120 else humanize_duration(time_s))

@@ -229,7 +229,7 @@ class Status:
     problem: str | None = None
     green: bool = False
     """Whether customers are served, and everything that a failover needs was confirmed within the last minute. If so,
-    the next single failure costs nothing."""
+    the cluster can survive any single failure."""
     # Not a `CustomerVerdict`, because a newer release may have others.
     customers: str = CustomerVerdict.UNKNOWN
     """What customers get now: `served`; `hurt`: some requests fail or hang; `stopped`: nobody can save anything;

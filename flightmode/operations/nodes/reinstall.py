@@ -324,7 +324,7 @@ def check_replaceable(status: Status, name: str, *, force: bool) -> None:
     silent = [node.name for node in status.nodes if not node.heard]
     if not status.store_reachable and len(silent) > 1:
         text = (
-            f"{' and '.join(silent)} are silent, and one machine alone has no quorum: start one of "
+            f"{' and '.join(silent)} are silent, and a single machine has no quorum: start one of "
             "them. If both are lost for good, first recover etcd without them"
         )
         raise RequestWrong(text, hint="flightmode explain etcd-lost-two-members")

@@ -167,7 +167,7 @@ async def test_the_headline_is_green_only_with_fresh_proof(desk: Desk, tmp_path:
         await page.goto(f"{desk.url}/desk")
         await headline_is(page, "red", "An alarm is open")
         await desk.knows(AlertBook())
-        await looks("green", "the next single failure costs nothing")
+        await looks("green", "the cluster can survive any single failure")
         desk.face.view = replace(seen, policy=replace(seen.policy, people=("anna",)))
         await desk.knows(AlertBook(stretches=(ServiceLevelPeriod(0.0, WALL_S - 300, ServiceLevel.SERVED),)))
         await looks("yellow", "Nothing is checking for alerts")
@@ -182,7 +182,7 @@ async def test_the_headline_is_green_only_with_fresh_proof(desk: Desk, tmp_path:
         await page.screenshot(path=tmp_path / "desk.png", full_page=True)
         await desk.knows(AlertBook())
         desk.inbox.record_proxy_report(Heard("web", 0.0, ProxyTraffic("1")))
-        await looks("green", "costs nothing")
+        await looks("green", "can survive any single failure")
         await until(lambda: greens(page), "green marks")
         desk.face.now += 6
         await looks("red", "out of date")

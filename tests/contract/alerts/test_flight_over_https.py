@@ -181,7 +181,7 @@ def test_land_and_alerts_speak_of_an_outage_that_has_just_ended_in_the_past(
         assert "still open" not in shown
         assert max(map(len, shown.splitlines())) <= 80
     assert "your customers got errors or had to wait for 2 min in total" in shown
-    assert "it is unknown what your customers got" in shown
+    assert "it is unknown whether your customers were served" in shown
 
 
 def test_land_does_not_say_that_customers_noticed_nothing_if_nobody_looked(
@@ -190,7 +190,7 @@ def test_land_does_not_say_that_customers_noticed_nothing_if_nobody_looked(
     flight = OwnerFlight(WALL_S - 900, WALL_S, "operator")
     nodes.write(Put(keys.duty_request("main", FLIGHT_REQUEST), codec.dump(flight)))
     shown = " ".join(run_command(capsys, "land", "--config", nodes.toml).out.split())
-    assert "it is unknown what your customers got: without [people]" in shown
+    assert "it is unknown whether your customers were served: without [people]" in shown
     assert "noticed nothing" not in shown
 
 

@@ -22,7 +22,7 @@ async def test_a_standby_with_another_passphrase_is_a_finding_and_a_no_go(tmp_pa
             return [(x["code"], x["node"]) for x in found if x["code"] in ("FM625", "FM626")]
 
         async def is_green() -> bool:
-            return "costs nothing" in (await bed.live.status())["headline"]
+            return "can survive any single failure" in (await bed.live.status())["headline"]
 
         await backed_up(bed.live)
         await until(is_green, "all nodes have their proofs", 120)

@@ -127,7 +127,7 @@ def test_it_shows_each_step_once_and_the_figures(nodes: Nodes, types: Types) -> 
         DrillsRecord(recent=(result(),)),
     ]
     status, text = types("host --yes")
-    assert (status, text.count("the fault is on at ams")) == (0, 1)
+    assert (status, text.count("the fault is active at ams")) == (0, 1)
     assert "host passed 2.50 s 8 s 900 1 0 50 s 1 drill passed" in text
     assert (nodes.posted[0][1]["kinds"], nodes.posted[0][1]["cluster"]) == (["host"], "shop")
 

@@ -11,7 +11,7 @@ from tests.unit.views import NOW_S, READY, member, seen, store, view
 
 def test_a_healthy_cluster_is_one_line_and_its_machines() -> None:
     lines = drawn(encode_status(build_cluster_status(view(), None, NOW_S))).splitlines()
-    assert lines[0] == "ams is primary, and the next single failure costs nothing"
+    assert lines[0] == "ams is primary, and the cluster can survive any single failure"
     assert [line.partition(" ")[0] for line in lines[1:]] == ["node", "ams", "fra", "wit", "term"]
 
 

@@ -80,7 +80,7 @@ def test_the_verdict_follows_the_evidence(name: str) -> None:
     found = status(evidence)
     assert (found.customers, [each.code for each in found.findings]) == (verdict, codes)
     assert found.green is (verdict == "served")
-    assert ("costs nothing" in found.headline) is found.green
+    assert ("can survive any single failure" in found.headline) is found.green
     assert ("is primary" in found.headline) is (verdict in ("served", "unknown"))
 
 

@@ -237,7 +237,7 @@ def test_the_findings_and_the_verdict_follow_the_evidence(name: str) -> None:
     found = shop.status()
     codes = (e.code + "!" * ((e.level == "alarm") + e.hurts) for e in found.findings)
     assert " ".join((found.customers, *codes)) == expected
-    assert ("costs nothing" in found.headline) is found.green is (expected == "served")
+    assert ("can survive any single failure" in found.headline) is found.green is (expected == "served")
     assert ("and your customers are served" in found.headline) is expected.startswith("served ")
     assert all(is_a_command(each.remedy) for each in found.findings)
 

@@ -10,7 +10,7 @@ from flightmode.operations.clients.api import NodeResponse
 
 Body = dict[str, Any]
 RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "efdf1e11.json"
-GREEN = "ams is primary, and the next single failure costs nothing"
+GREEN = "ams is primary, and the cluster can survive any single failure"
 
 
 @dataclass

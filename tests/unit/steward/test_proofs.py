@@ -133,7 +133,7 @@ def test_all_nodes_that_lack_a_service_ring_once() -> None:
 
 def test_a_proof_that_is_missing_or_old_is_unknown() -> None:
     old = NodeProofs("fra", (ServiceProof(NEED, EVERY_S, WALL_S - 600),))
-    assert judge((old,)) == [f"FM626 it is unknown whether fra can {NEED} (last shown 10 min ago)"]
+    assert judge((old,)) == [f"FM626 it is unknown whether fra can {NEED} (last verified 10 min ago)"]
     assert [x[:5] for x in (*judge(()), *judge(None))] == ["FM626", "FM626"]
     assert judge(None, listened_s=1) == judge((NodeProofs("fra"), replace(old, node="x"))) == []
 

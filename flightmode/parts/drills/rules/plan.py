@@ -30,7 +30,7 @@ _FAULTS: Final = {
     DrillKind.ENTRY: "The web entry on {target} refuses every connection for {time}.",
 }
 _EXPECTED: Final = {
-    DrillKind.STANDBY: "The primary continues alone.",
+    DrillKind.STANDBY: "The primary continues without a standby.",
     DrillKind.WITNESS: "The primary stays.",
     DrillKind.ENTRY: "Another entry serves the website. Some web requests may fail meanwhile.",
 }

@@ -142,7 +142,7 @@ class DrillDuty:
                     return
                 why = f"{self._me} has had a drill with this id before"
             except FaultUnknown as doubt:
-                _log.warning("the fault may or may not be on", id=drill.id, why=doubt.message)
+                _log.warning("the fault may or may not be active", id=drill.id, why=doubt.message)
                 return
             except FaultRefused as refusal:
                 why = refusal.message

@@ -111,9 +111,9 @@ async def cluster() -> Cluster:
 @pytest.mark.parametrize(
     ("on_fra", "verdict"),
     [
-        (False, "The copy on fra is sound"),
+        (False, "The copy on fra is intact"),
         (True, f"The copy on fra is damaged too: {NAME}"),
-        (None, "It is not known whether the copy on fra is sound"),
+        (None, "It is not known whether the copy on fra is intact"),
     ],
 )
 @pytest.mark.parametrize("storage_answers", [True, False])
@@ -153,7 +153,7 @@ async def test_a_checksum_failure_on_a_standby_is_the_alarm_too(cluster: Cluster
     for _ in range(3):
         cluster.fra.failed_s = cluster.world.now
         text = str(await cluster.alarm())
-        assert text.endswith(f"The copy on fra is damaged: {NAME}. The copy on ams is sound")
+        assert text.endswith(f"The copy on fra is damaged: {NAME}. The copy on ams is intact")
     assert (cluster.ams.searches, cluster.fra.searches) == (0, 1)
     del cluster.fra.files[ORDERS]
     assert await cluster.alarm() is None, "although PostgreSQL's counter stays"
