@@ -1,7 +1,11 @@
-"""docs/reference/api.md, made from the table of endpoints and the models of their answers."""
+"""The API's reference, made from the table of endpoints and the models of their answers.
+
+docs/reference/api.md has the routes that users call.  Only the built site lists them all.
+"""
 
 from collections import Counter
-from typing import Any, get_args, get_origin
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, get_args, get_origin
 
 from pydantic import BaseModel
 
@@ -10,61 +14,93 @@ from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes.bodies import ErrorAnswer
 from tests.unit.api.apps import ENDPOINTS
 
+USER_ROUTES: Final = (
+    *("GET /primary", "GET /replica", "GET /health", "GET /status", "GET /metrics"),
+    *("GET /backups", "POST /backups", "GET /alerts", "POST /alerts/acknowledge", "GET /jobs"),
+    *("POST /entry/drain", "POST /entry/undrain", "POST /entry/maintenance"),
+    *("POST /switchover", "POST /pause", "POST /resume", "POST /restart", "GET /requests/{id}"),
+)
+"""What load balancers, monitors and scripts call.  The other routes serve the dashboard, commands and nodes."""
+_USER_ANSWERS: Final = ("Accepted", "ClusterStatus", "ErrorAnswer", "ErrorDetail", "HealthAnswer", "OutcomeAnswer")
 
-def reference() -> str:
-    """Render the page."""
+_MADE: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->"
+_USAGE: Final = """\
+Each node answers at `https://HOST:8008` (`api_port`), with a certificate from the cluster's own CA.
+This page has the routes for load balancers, monitors and scripts. `GET /openapi.json` describes every route and body.
+
+A node only records a request for the node that must act on it, so 202 means accepted, not done.
+`GET /requests/{id}` reports the outcome. Errors have the body `ErrorAnswer`.
+
+## Authentication
+
+Without credentials, `/primary`, `/replica` and `/health` answer only `{"ok": …}`. With `api.public_status`, the status
+is open too, but warnings are only counted, because they may name roles and databases.
+
+A route's 403 names the callers that it admits. A client certificate counts only while flightmode.toml lists its machine
+or its deputy. With `api.token`, the database nodes accept the token in `secrets/api-token`: send it as
+`Authorization: Bearer …`.
+
+With a certificate, the body must be sent as `Content-Type: application/json`, and cross-site requests are refused,
+because any web page can make a browser present its certificate. A request must arrive within 5 seconds.
+Clients that flightmode.toml does not list are rate-limited."""
+
+
+def render_user_routes() -> str:
+    """Render docs/reference/api.md, with the routes' request bodies and their main answers."""
+    by_route = {f"{endpoint.method} {endpoint.path}": endpoint for endpoint in ENDPOINTS}
+    endpoints = [by_route[route] for route in USER_ROUTES]
+    bodies = {endpoint.body for endpoint in endpoints}
+    models = [model for model in _models() if model in bodies or model.__name__ in _USER_ANSWERS]
+    return _render_page("The API of a node", _USAGE, endpoints, models)
+
+
+def render_all_routes() -> str:
+    """Render the site's page with every route and body."""
+    usage = "This list includes the routes of the dashboard, the commands and the nodes. See [the API](api.md) first."
+    return _render_page("All routes of the API", usage, ENDPOINTS, _models())
+
+
+def _render_page(title: str, usage: str, endpoints: Sequence[Endpoint], models: Iterable[type[BaseModel]]) -> str:
+    shared = _find_shared_errors(endpoints)
     parts = [
-        "# The API of a node",
-        "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->",
-        "Each node answers at `https://HOST:8008` (`api_port`), with a certificate from the "
-        'cluster\'s own CA. A stranger gets only `{"ok": …}` from `/primary`, `/replica` and '
-        "`/health`. With `api.public_status`, the status is open too, but warnings are only "
-        "counted, because they may name roles and databases. An endpoint's "
-        "403 names the callers that it admits. A certificate counts only while flightmode.toml "
-        "lists its machine or its deputy. With `api.token`, the database nodes accept the "
-        "token in `secrets/api-token`: send it as "
-        "`Authorization: Bearer …`. `/acknowledge/{link}` needs only its link. A request must "
-        "arrive within 5 seconds. With a "
-        "certificate, the body must be sent as `Content-Type: application/json`, and cross-site "
-        "requests are refused: any web page can make a browser present its certificate. Machines "
-        "listed in flightmode.toml are answered first; other clients are rate-limited. A node only "
-        "records a request for the node that must act on it, so 202 means accepted, not done. `GET "
-        "/requests/{id}` reports the outcome. Errors have the body `ErrorAnswer`. The OpenAPI "
-        "description is at `GET /openapi.json`.",
-        'These status codes mean the same for every endpoint that lists them after "Also":',
-        "\n".join(f"- {code}: {text}" for code, text in sorted(_shared())),
-        *(_endpoint(each) for each in ENDPOINTS),
+        f"# {title}",
+        _MADE,
+        usage,
+        "## Routes",
+        'These status codes mean the same for every route that lists them after "Also":',
+        "\n".join(f"- {code}: {text}" for code, text in sorted(shared)),
+        *(_render_endpoint(endpoint, shared) for endpoint in endpoints),
         "## Bodies",
-        *(_model(each) for each in _models()),
+        *(_model(model) for model in models),
     ]
     return "\n\n".join(parts) + "\n"
 
 
-def _shared() -> set[tuple[int, str]]:
+def _find_shared_errors(endpoints: Sequence[Endpoint]) -> set[tuple[int, str]]:
     """Return the error responses that several endpoints share, one for each status code."""
-    often = Counter((code, text) for one in ENDPOINTS for code, text in one.responses.items())
-    best: dict[int, tuple[int, str]] = {}
-    for (code, text), _ in often.most_common():
-        if code >= 400 and often[code, text] > 1:
-            best.setdefault(code, (code, text))
-    return set(best.values())
+    uses = Counter(pair for endpoint in endpoints if not endpoint.verdict for pair in endpoint.responses.items())
+    commonest: dict[int, str] = {}
+    for (code, text), count in uses.most_common():
+        if code >= 400 and count > 1:
+            commonest.setdefault(code, text)
+    return set(commonest.items())
 
 
-def _endpoint(one: Endpoint) -> str:
-    lines = [f"## `{one.method} {one.path}`", "", one.summary, ""]
-    if one.body is not None:
-        lines += [f"Takes `{one.body.__name__}`.", ""]
-    lines += [f"- `?{name}=`: {text}" for name, text in one.queries]
-    known = _shared()
-    for code, text in one.responses.items():
-        if (code, text) in known and not one.verdict:
-            continue
-        whole = one.answer is not None and (code < 300 or one.verdict)
-        shape = f" `{describe_answer(one.answer).__name__}`" if one.answer is not None and whole else ""
-        lines.append(f"- {code}: {text}{shape}")
-    also = [str(code) for code, text in one.responses.items() if (code, text) in known]
-    if also and not one.verdict:
-        lines.append(f"- Also {', '.join(also)}.")
+def _render_endpoint(endpoint: Endpoint, shared: set[tuple[int, str]]) -> str:
+    lines = [f"### `{endpoint.method} {endpoint.path}`", "", endpoint.summary, ""]
+    if endpoint.body is not None:
+        lines += [f"Takes `{endpoint.body.__name__}`.", ""]
+    lines += [f"- `?{name}=`: {text}" for name, text in endpoint.queries]
+    shared_codes = []
+    for code, text in endpoint.responses.items():
+        if (code, text) in shared and not endpoint.verdict:
+            shared_codes.append(str(code))
+        elif endpoint.answer is not None and (code < 300 or endpoint.verdict):
+            lines.append(f"- {code}: {text} `{describe_answer(endpoint.answer).__name__}`")
+        else:
+            lines.append(f"- {code}: {text}")
+    if shared_codes:
+        lines.append(f"- Also {', '.join(shared_codes)}.")
     return "\n".join(lines)
 
 

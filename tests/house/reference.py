@@ -1,6 +1,6 @@
 """Generates the reference pages from the code: `python -m tests.house.reference DIRECTORY`.
 
-tests/unit/test_reference.py fails if a page is out of date.  `site_pages` repeat `--help` and `explain`,
+tests/unit/test_reference.py fails if a page is out of date.  `site_pages` repeat `--help`, `explain` and OpenAPI,
 so the repository has no copy of them: manual.py adds them to the site.
 """
 
@@ -48,13 +48,13 @@ def pages() -> dict[str, str]:
         "configuration.md": render_reference_page(),
         "metrics.md": metrics_reference.render_metrics_docs() + of_proxy.render_metrics_docs(),
         "exit-codes.md": exit_codes(),
-        "api.md": api.reference(),
+        "api.md": api.render_user_routes(),
     }
 
 
 def site_pages() -> dict[str, str]:
     """Path in the site -> content, for the pages that only the built site has."""
-    return {"reference/cli.md": commands(), "reference/errors.md": errors()}
+    return {"reference/cli.md": commands(), "reference/errors.md": errors(), "reference/api-routes.md": api.render_all_routes()}
 
 
 # ------------------------------------------------------------------------- errors

@@ -7,6 +7,7 @@ import pytest
 
 from flightmode.errors import FlightmodeError, error_from_code
 from tests.house.reference import known_errors, pages, site_pages
+from tests.unit.api.apps import ENDPOINTS
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -28,6 +29,11 @@ def test_every_page_that_is_made_is_kept() -> None:
 def test_the_site_lists_every_code() -> None:
     listed = re.findall(r"(?m)^- `(FM\d+)`", site_pages()["reference/errors.md"])
     assert listed == [error.code for error in known_errors()]
+
+
+def test_the_site_lists_every_route() -> None:
+    listed = re.findall(r"(?m)^### `([A-Z]+ /.*)`$", site_pages()["reference/api-routes.md"])
+    assert listed == [f"{endpoint.method} {endpoint.path}" for endpoint in ENDPOINTS]
 
 
 def test_no_two_errors_share_a_code() -> None:
