@@ -1,6 +1,6 @@
-"""Generates contributing/pgbouncer-parity.md from `suite.py --save` and reasons.toml.
+"""Prints which of PgBouncer's tests pass, from `suite.py --save`, and why the others don't, from reasons.toml.
 
-.venv/bin/python tests/parity/page.py OURS.json THEIRS.json > contributing/pgbouncer-parity.md
+contributing/pgbouncer-parity.md has the commands.
 """
 
 import json
@@ -16,18 +16,6 @@ Outcomes = dict[str, list[str]]
 REASONS = Path(__file__).with_name("reasons.toml")
 WITH_WORDS = "words of ours for: "
 """The prefix with which `suite.py` marks a test that passed with our wording."""
-HEAD = """# PgBouncer's tests against Flightmode
-
-PgBouncer's own test suite, run against our proxy. A stand-in (`tests/parity/bouncer.py`) replaces
-the `pgbouncer` command: it translates the configuration and keeps the console. Where a test expects
-a PgBouncer message, our equivalent counts (`words.toml`). The tests come from a PgBouncer checkout:
-
-```
-.venv/bin/python tests/parity/suite.py CHECKOUT --python VENV/bin/python --save ours.json
-.venv/bin/python tests/parity/suite.py CHECKOUT --python VENV/bin/python --theirs --save theirs.json
-.venv/bin/python tests/parity/page.py ours.json theirs.json
-```
-"""
 
 
 def main(
@@ -35,12 +23,11 @@ def main(
     theirs: Annotated[Path | None, typer.Argument(help="Else every test counts as one.")] = None,
     run: Annotated[str, typer.Option(help="When and on what it ran, a sentence.")] = "",
 ) -> None:
-    """Print the page."""
+    """Print the report, in Markdown."""
     found: Outcomes = json.loads(ours.read_text())
     ran = {name: ["passed", ""] for name, (outcome, _) in found.items() if outcome != "skipped"}
     reference: Outcomes = ran if theirs is None else json.loads(theirs.read_text())
     reasons = tomllib.loads(REASONS.read_text())["reason"]
-    print(HEAD)
     if run:
         print(f"{run}\n")
     print(_counts(found, reference))
