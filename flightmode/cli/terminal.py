@@ -115,9 +115,9 @@ class _Terminal(Console):
         self.width, self.height = new_size
 
 
-def make_console(*, stderr: bool, markup: bool = False) -> Console:
+def make_console(*, stderr: bool) -> Console:
     # Rich would take a name in brackets for a style, and one between colons for an emoji.
-    made = _Terminal(stderr=stderr, highlight=False, markup=markup, emoji=False)
+    made = _Terminal(stderr=stderr, highlight=False, markup=False, emoji=False)
     made.push_render_hook(_EscapingHook())
     return made
 

@@ -92,8 +92,11 @@ def _block_drills_while_running(command: Any, words: str) -> None:
 
 
 def _tidy_help(command: Any) -> None:
-    """Join the lines of each paragraph of the help, and give flags no type.  Typer would do neither."""
+    """Join the lines of each paragraph of the help, keep its brackets, and give flags no type."""
     command.help = command.help and re.sub(r"(?<=\S)\n(?!Exit status)(?=\S)", " ", command.help)
+    # Typer reads help as Rich's markup, and would drop a table's name like [app] as an unknown style.
+    for documented in (command, *command.params):
+        documented.help = documented.help and documented.help.replace("[", r"\[")
     get_params = command.get_params
     command.get_params = lambda context: _hide_flag_types(get_params(context))
     for each in getattr(command, "commands", {}).values():

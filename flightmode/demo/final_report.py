@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from flightmode.demo.failure_scenarios import ScenarioResult
 from flightmode.demo.load.lost_commit_check import LedgerRow, LedgerVerdict
@@ -26,21 +27,22 @@ def print_report(
     """Print the table of rehearsals, the two mistakes, and the ledger's closing line."""
     console.print(_build_results_table(results))
     lost = ROWS - brought.rows
-    console.print(
-        f"a dropped table is back after {brought.took_s:.1f} s: {format_count(brought.rows, 'row')}, "
-        f"[bold]{lost} lost[/bold]"
-    )
+    restored = f"a dropped table is back after {brought.took_s:.1f} s: {format_count(brought.rows, 'row')}, "
+    console.print(Text.assemble(restored, (f"{lost} lost", "bold")))
     console.print(
         f"an UPDATE of {format_count(undone.rows, 'row')} is found in {undone.found_s:.1f} s, "
         f"and undone in {undone.repaired_s:.1f} s"
     )
     console.print(
-        f"ledger: {verdict.acknowledged} acknowledged, [bold]{len(verdict.lost)} lost[/bold], "
-        f"{verdict.unknown_commit_count} unknown ({verdict.unknown_present} of them committed), "
-        f"{verdict.rejected} refused"
+        Text.assemble(
+            f"ledger: {verdict.acknowledged} acknowledged, ",
+            (f"{len(verdict.lost)} lost", "bold"),
+            f", {verdict.unknown_commit_count} unknown ({verdict.unknown_present} of them committed), ",
+            f"{verdict.rejected} refused",
+        )
     )
     if verdict.is_consistent:
-        console.print("[green]Every acknowledged row is there, once; the accounts add up.[/green]")
+        console.print("Every acknowledged row is there, once; the accounts add up.", style="green")
         return
     for what, rows in (
         ("LOST", verdict.lost),
@@ -49,21 +51,21 @@ def print_report(
         ("ROLLED BACK, BUT PRESENT", verdict.resurrected),
     ):
         if rows:
-            console.print(f"[red]{what}: {format_count(len(rows), 'row')}: {_format_first_rows(rows)}[/red]")
+            console.print(f"{what}: {format_count(len(rows), 'row')}: {_format_first_rows(rows)}", style="red")
     if verdict.imbalance:
-        console.print(f"[red]The accounts are off by {verdict.imbalance}.[/red]")
+        console.print(f"The accounts are off by {verdict.imbalance}.", style="red")
 
 
 def print_client_errors(console: Console, faults: Sequence[ObservedClientError]) -> None:
     """Print what errors the clients saw during the whole demo, the most frequent first."""
     if not faults:
-        console.print("[green]No client saw an error.[/green]")
+        console.print("No client saw an error.", style="green")
         return
     if summarize_errors(faults).is_every_outcome_known:
         some = format_count(len(faults), "interrupted transaction")
-        console.print(f"[green]{some} got 40001, which is safe to retry.[/green] Nothing else failed.")
+        console.print(Text.assemble((f"{some} got 40001, which is safe to retry.", "green"), " Nothing else failed."))
         return
-    console.print(f"[red]Clients saw {format_count(len(faults), 'error')}, and not only 40001:[/red]")
+    console.print(f"Clients saw {format_count(len(faults), 'error')}, and not only 40001:", style="red")
     kinds = Counter(f"{each.who}, {each.sqlstate or 'connection lost'}: {each.message}" for each in faults)
     for text, count in kinds.most_common(_SHOWN):
         console.print(f"  {count} x {text}", style="red", markup=False, highlight=False)
@@ -75,7 +77,7 @@ def _build_results_table(results: list[ScenarioResult]) -> Table:
     table.add_column(no_wrap=True)
     for each in results:
         table.add_column(each.title + (f" ({each.note})" if each.note else ""), justify="right")
-    rows = {
+    rows: dict[str, Sequence[str | Text]] = {
         "primary": [f"{each.before} -> {each.after}" for each in results],
         "writes stopped for": [f"{each.write_gap_s:.2f} s" for each in results],
         "standby again after": [f"{each.back_s:.1f} s" for each in results],
@@ -91,19 +93,19 @@ def _build_results_table(results: list[ScenarioResult]) -> Table:
     return table
 
 
-def _format_client_errors(seen: list[ClientErrorSummary]) -> dict[str, list[str]]:
+def _format_client_errors(seen: list[ClientErrorSummary]) -> dict[str, Sequence[Text]]:
     """What clients behind the proxy were told."""
     return {
         "errors of idle clients": [_format_red_if_nonzero(each.between) for each in seen],
-        "rolled back (40001)": [str(each.rolled_back) for each in seen],
+        "rolled back (40001)": [Text(str(each.rolled_back)) for each in seen],
         "unknown (08007)": [_format_red_if_nonzero(each.not_known) for each in seen],
         "other errors": [_format_red_if_nonzero(len(each.others)) for each in seen],
     }
 
 
-def _format_red_if_nonzero(count: int) -> str:
+def _format_red_if_nonzero(count: int) -> Text:
     """Format a count that must be zero, in red if it is not."""
-    return f"[red]{count}[/red]" if count else "0"
+    return Text(str(count), style="red" if count else "")
 
 
 def _format_first_rows(rows: tuple[LedgerRow, ...]) -> str:

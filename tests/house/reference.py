@@ -166,7 +166,8 @@ def commands() -> str:
     ]
     for name, command in group.commands.items():
         parts += () if command.hidden else _command(name, command)
-    return "\n\n".join(parts) + "\n"
+    # The help's brackets are escaped for the terminal.
+    return "\n\n".join(parts).replace(r"\[", "[") + "\n"
 
 
 def _command(name: str, command: Any) -> Iterator[str]:

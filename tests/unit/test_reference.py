@@ -68,8 +68,3 @@ def test_an_error_survives_the_way_through_the_api(kind: type[FlightmodeError]) 
 
 def test_an_error_of_a_newer_version_is_still_one() -> None:
     assert error_from_code("FM999", "what?", "x").message == "what?"
-
-
-def test_no_help_text_has_a_word_in_brackets() -> None:
-    """A terminal would take it for a colour, and leave it out."""
-    assert re.findall(r"\[[a-z_]+\](?!\()", site_pages()["reference/cli.md"]) == []

@@ -36,4 +36,4 @@ def demo(
         return
     bin_dir = postgres if postgres is not None else newest_postgres_bin_dir()
     wanted = DemoOptions(bin_dir, clients, longest, keep, namespaces, typed)
-    raise typer.Exit(run_demo(wanted, make_console(stderr=False, markup=True)))
+    raise typer.Exit(run_demo(wanted, make_console(stderr=False)))
