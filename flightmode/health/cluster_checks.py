@@ -88,13 +88,19 @@ def _has_too_few_machines(facts: HealthFacts) -> bool:
     return not facts.store.reachable or not any(facts.reporting_databases())
 
 
+def _name_primary(name: str, mode: CommitMode) -> str:
+    if mode is CommitMode.SOLO:
+        return f"the primary {name}, which had no synchronous standby,"
+    return f"the primary {name}"
+
+
 def _advise_starting_machines(facts: HealthFacts) -> str:
     """Name every silent machine.  Starting them loses nothing, unlike a forced failover."""
     state = facts.state
     assert state is not None
     others = (each.name for each in facts.policy.nodes)
     silent = [name for name in others if name not in (facts.node, state.leader) and not facts.is_reporting(name)]
-    leader = f"the primary {state.leader}{', which had no synchronous standby,' if state.mode is CommitMode.SOLO else ''}"
+    leader = _name_primary(state.leader, state.mode)
     who = f"{' and '.join((leader, *silent))} {'are' if silent else 'is'} silent"
     text = f"{who}. Start the machines: the cluster then continues by itself, and loses nothing"
     if facts.store.reachable:
@@ -109,10 +115,8 @@ def _describe_next_step(facts: HealthFacts, lost: str) -> str:
     """Describe what happens next in a cluster whose leader is silent."""
     state = facts.state
     assert state is not None
-    alone = state.mode is CommitMode.SOLO
-    text = f"the primary {lost}{', which had no synchronous standby,' if alone else ''} is silent: "
-    text += "it is down or cut off. "
-    if alone:
+    text = f"{_name_primary(lost, state.mode)} is silent: it is down or cut off. "
+    if state.mode is CommitMode.SOLO:
         return (
             f"{text}No standby takes over automatically, because none has every commit. "
             f"Try to bring {lost} back first. Use the command only if it is gone for good"

@@ -72,7 +72,7 @@ def describe_witness_rescue(facts: HealthFacts, lost: str) -> str:
     if witness is None:
         return ""
     backups = " and the backups" if facts.policy.backups else ""
-    text = f". The command recovers the standby's missing WAL from the witness {witness}{backups}, or says what it can't get. "
+    text = f". The command fetches the missing WAL from the witness {witness}{backups}, or says what it can't get. "
     if last is None:
         return f"{text}{lost} has not reported whether commits waited for {witness}, so the newest may be lost"
     if not last.is_awaited:

@@ -16,7 +16,7 @@ from tests.unit.api.apps import ENDPOINTS
 
 USER_ROUTES: Final = (
     *("GET /primary", "GET /replica", "GET /health", "GET /status", "GET /metrics"),
-    *("GET /backups", "POST /backups", "GET /alerts", "POST /alerts/acknowledge", "GET /jobs"),
+    *("GET /backups", "POST /backups", "GET /alerts", "POST /alerts/acknowledge"),
     *("POST /entry/drain", "POST /entry/undrain", "POST /entry/maintenance"),
     *("POST /switchover", "POST /pause", "POST /resume", "POST /restart", "GET /requests/{id}"),
 )

@@ -54,7 +54,11 @@ def pages() -> dict[str, str]:
 
 def site_pages() -> dict[str, str]:
     """Path in the site -> content, for the pages that only the built site has."""
-    return {"reference/cli.md": commands(), "reference/errors.md": errors(), "reference/api-routes.md": api.render_all_routes()}
+    return {
+        "reference/cli.md": commands(),
+        "reference/errors.md": errors(),
+        "reference/api-routes.md": api.render_all_routes(),
+    }
 
 
 # ------------------------------------------------------------------------- errors

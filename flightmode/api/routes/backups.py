@@ -88,7 +88,9 @@ class SecondStorageStatus(ApiAnswer):
     heard_wall_s: float = Field(description="When the steward last reported.")
     newest_backup: str | None = Field(description="The newest backup that it can restore by itself; null: none yet.")
     backup_wall_s: float | None = Field(description="When that backup ended.")
-    newest_wall_s: float | None = Field(description="The newest point in time that it can restore by itself; null: none.")
+    newest_wall_s: float | None = Field(
+        description="The newest point in time that it can restore by itself; null: none."
+    )
     complete_wall_s: float | None = Field(
         description="When it last had all that the first storage had, with the older history; null: never yet."
     )

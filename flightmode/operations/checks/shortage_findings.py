@@ -28,7 +28,7 @@ async def fetch_limit_findings(cluster: ClusterClient, status: Status) -> list[F
     try:
         limits = codec.from_data(LimitsAnswer, await fetch_from_node(cluster, status.node, "/limits"))
     except FlightmodeError as failure:
-        return [build_shortage(UNKNOWN, "", f"It is unknown whether a resource is nearly exhausted: {failure.message}.")]
+        return [build_shortage(UNKNOWN, "", f"The resource usage is unknown: {failure.message}.")]
     heard = [each.name for each in status.nodes if each.heard]
     found = list(check_resource_limits(limits.reports, heard, limits.wall_s, 0.0, heard=heard))
     known = {each.node for each in limits.reports}
