@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.disks import Disks, unmount_all, unmount_everywhere
+from hosts import ageless
 from hosts.commands import HostsFailed, run
 
 BOOTS_WITHIN_S = 60.0
@@ -23,8 +24,6 @@ _DISK_MB = 40 << 10
 """As on a small VPS.  The image is a sparse file."""
 _NO_REGISTRIES = "255.255.255.255 data.iana.org\n"
 """A steward would ask the default of `alerts.domain_registries`.  The kernel refuses TCP to this address."""
-_AGELESS = "[Manager]\nDefaultEnvironment=FLIGHTMODE_AGELESS=1\n"
-"""Keeps a host's cluster green after the end of life of its PostgreSQL or its system."""
 
 
 @dataclass(frozen=True)
@@ -82,9 +81,9 @@ class Machine:
         (keys / "authorized_keys").write_text(self.public_key)
         (self.root / "etc" / "hostname").write_text(f"{self.name}\n")
         (self.root / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 {self.name}\n{_NO_REGISTRIES}")
-        manager_settings = self.root / "etc/systemd/system.conf.d"
-        manager_settings.mkdir(parents=True, exist_ok=True)
-        (manager_settings / "ageless.conf").write_text(_AGELESS)
+        for path, text in ageless.render_host_files().items():
+            (self.root / path).parent.mkdir(parents=True, exist_ok=True)
+            (self.root / path).write_text(text)
         key = self.root / "etc/ssh/ssh_host_ed25519_key"
         if not key.exists():
             run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", self.name, "-f", str(key))

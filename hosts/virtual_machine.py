@@ -11,6 +11,7 @@ import time
 from dataclasses import dataclass
 from ipaddress import ip_address
 
+from hosts import ageless
 from hosts.cloud_image import run_on_layers
 from hosts.commands import HostsFailed, run
 from hosts.machine import MARK, Machine
@@ -36,7 +37,6 @@ for unit in user@ getty@ serial-getty@ e2scrub_reap unattended-upgrades ldconfig
     ln -sf /dev/null "etc/systemd/system/$unit.service"
 done
 echo DefaultTimeoutStartSec=600 >> etc/systemd/system.conf
-echo DefaultEnvironment=FLIGHTMODE_AGELESS=1 >> etc/systemd/system.conf
 mount -t proc proc proc
 unshare --net chroot . ufw limit ssh
 umount proc
@@ -54,7 +54,12 @@ class VirtualMachine(Machine):
 
     def prepare(self) -> None:
         self.root.mkdir(parents=True)
-        run_on_layers(self.disk.layers, self.home / "edits", "sh", "-ec", _MAKE_DISK, str(self.home))
+        writes = [
+            f"printf %s {shlex.quote(text)} | install -D -m 644 /dev/stdin {path}"
+            for path, text in ageless.render_host_files().items()
+        ]
+        script = "\n".join((*writes, _MAKE_DISK))
+        run_on_layers(self.disk.layers, self.home / "edits", "sh", "-ec", script, str(self.home))
         self._write_seed()
         # The namespace's cable leads on to the tap, and the guest takes over its address.
         for words in (

@@ -18,6 +18,7 @@ from hypothesis import settings
 
 from flightmode.changes_made import forget_changes
 from flightmode.signals import reset_signals
+from hosts import ageless
 from tests.tiers import durations
 from tests.tiers.marks import (
     CORE,
@@ -44,8 +45,9 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
 os.environ["FLIGHTMODE_WRAP"] = "0"
 # This machine and the test hosts have Debian 12's PostgreSQL.
 os.environ["FLIGHTMODE_NEW_POSTGRES"] = "15"
-# No cluster may turn red because its PostgreSQL or its system has grown old.  The test hosts set it too.
-os.environ["FLIGHTMODE_AGELESS"] = "1"
+# No cluster may turn red because its PostgreSQL or its system has grown old.
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(ageless.DIRECTORY))))
+os.environ[ageless.RELEASED_SWITCH] = "1"
 # Stories read the steps of `provision`, and a failed test needs them in its log.
 os.environ["FLIGHTMODE_VERBOSE"] = "1"
 # No test downloads the servers' Python from its origin.  Tests on hosts take it from `hosts.python_mirror`.

@@ -4,9 +4,7 @@ A proxy keeps nothing across a reboot, so the start of a wait is recorded here. 
 silent machine stays, so that silence ends no alert.
 """
 
-import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
 from flightmode.model.text.printable import escape_unprintable
@@ -19,7 +17,6 @@ from flightmode.model.traffic.app_machine_updates import (
 )
 from flightmode.steward.duty import Duty, DutyContext, DutyPlacement
 from flightmode.steward.full_pools import decode_newest_reports
-from flightmode.steward.monitors.machine_load import AGELESS_VARIABLE
 
 _EVERY_S: Final = 60.0
 _LONGEST_TEXT: Final = 300
@@ -56,8 +53,6 @@ def _find_newest_systems(answers: Iterable[Mapping[str, Any]]) -> dict[str, Syst
 def _build_record(name: str, raw: SystemUpdates, last: AppMachineUpdates | None, wall_s: float) -> AppMachineUpdates:
     updates = min(max(raw.updates, 0), _MOST_UPDATES)
     system = SystemUpdates(_clean(raw.system), _clean(raw.reboot), updates, _clean(raw.unseen))
-    if os.environ.get(AGELESS_VARIABLE) == "1":
-        return AppMachineUpdates(name, replace(system, system=""))
     since_s = wall_s if last is None or last.due_since_wall_s is None else min(last.due_since_wall_s, wall_s)
     return AppMachineUpdates(name, system, since_s if system.is_due else None)
 

@@ -1,6 +1,5 @@
 """The duty `readings`: how busy this machine is, and whether it needs updates or a reboot."""
 
-import os
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
@@ -14,8 +13,6 @@ from flightmode.store.port import Put, Store
 NAME: Final = "readings"
 EVERY_S: Final = 60.0
 _PUBLISH_S: Final = 300.0
-AGELESS_VARIABLE: Final = "FLIGHTMODE_AGELESS"
-"""Tests set it to 1, so that their clusters reach no end of life, and no update becomes overdue."""
 
 
 class MachineReadingsDuty:
@@ -57,8 +54,6 @@ class MachineReadingsDuty:
             due_since_wall_s=_find_due_since_s(now),
             postgres_major=context.state.postgres_major(self._configured_major),
         )
-        if os.environ.get(AGELESS_VARIABLE) == "1":
-            now = replace(now, due_since_wall_s=None, system="", postgres_major=0)
         self._readings = now
         if not 0 <= wall_s - self._published_s < _PUBLISH_S:
             await self._store.commit((), (Put(self._key, codec.dump(now)),))

@@ -29,7 +29,6 @@ from flightmode.provision.desired.systemd_units import proxy_unit
 from flightmode.proxy.system_updates import APT_LAUNCHER, watch_system_updates
 from flightmode.proxy.traffic_reporter import TrafficReporter
 from flightmode.steward.monitors.app_updates import build_app_updates_duty
-from flightmode.steward.monitors.machine_load import AGELESS_VARIABLE
 from flightmode.store import codec, keys
 from flightmode.store.decode_api_reports import decode_readings
 from flightmode.store.port import Put
@@ -96,8 +95,7 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.delenv(AGELESS_VARIABLE)
+def cluster() -> Cluster:
     return Cluster()
 
 
@@ -142,12 +140,6 @@ async def test_its_words_are_short_and_printable(cluster: Cluster) -> None:
     (evidence,) = await cluster.list_no_gos("FM890")
     assert evidence.isprintable()
     assert len(evidence) < 400
-
-
-async def test_the_clusters_of_tests_report_nothing_that_ages() -> None:
-    cluster, old = Cluster(), await hear(replace(BEHIND, system="Debian 12"))
-    await cluster.run_round(0, old)
-    assert await cluster.run_round(600, old) == []
 
 
 @pytest.mark.parametrize("found", [BEHIND, SystemUpdates(unseen="apt does not answer")])

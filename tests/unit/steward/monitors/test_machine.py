@@ -17,7 +17,7 @@ from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.cluster.failover_readiness_results import NodeReadiness
 from flightmode.model.postgres.major_upgrade import MajorUpgradeRecord, UpgradePhase
 from flightmode.steward.duty import DutyContext, DutyReports
-from flightmode.steward.monitors.machine_load import AGELESS_VARIABLE, MachineReadingsDuty
+from flightmode.steward.monitors.machine_load import MachineReadingsDuty
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.apt import Apt
@@ -91,30 +91,23 @@ async def publish_readings(state: ClusterState) -> MachineReadings:
     return codec.load(MachineReadings, (await store.read(key)).entries[key].value)
 
 
-async def test_the_clusters_of_tests_report_nothing_that_ages(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_readings_show_the_end_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
     measure = Machine.measure_load
     monkeypatch.setattr(Machine, "measure_load", lambda self: replace(measure(self), system="Debian 12"))
-    ageless = await publish_readings(STATE)
-    monkeypatch.delenv(AGELESS_VARIABLE)
-    real = await publish_readings(STATE)
+    readings = await publish_readings(STATE)
     in_2040 = datetime(2040, 1, 1, tzinfo=UTC).timestamp()
-    for readings, codes in ((ageless, set()), (real, {"FM890", "FM891", "FM892"})):
-        facts = ReportedFacts(wall_s=in_2040, machines=["ams"], readings={"ams": readings}, pace=None)
-        assert {each.code for each in judge_reports(facts) if each.is_concern} == codes
+    facts = ReportedFacts(wall_s=in_2040, machines=["ams"], readings={"ams": readings}, pace=None)
+    assert {finding.code for finding in judge_reports(facts) if finding.is_concern} == {"FM890", "FM891", "FM892"}
 
 
-async def test_an_upgraded_cluster_reports_its_new_major(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_upgraded_cluster_reports_its_new_major() -> None:
     """The steward's copy of flightmode.toml still has the old one."""
-    monkeypatch.delenv(AGELESS_VARIABLE)
     upgrade = MajorUpgradeRecord("u", "ada", UpgradePhase.DONE, 3, "ams", "fra", 15, 18, "6", 60.0, 0.0)
     state = replace(STATE, upgrade=replace(upgrade, new_identifier=STATE.system_identifier))
     assert (await publish_readings(state)).postgres_major == 18
 
 
-async def test_the_wait_for_updates_survives_restarts_and_ends_when_nothing_is_left(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.delenv(AGELESS_VARIABLE)
+async def test_the_wait_for_updates_survives_restarts_and_ends_when_nothing_is_left() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
     desk: DutyReports = None  # type: ignore[assignment]
     key, began_s = keys.load_reading("shop", "ams"), machine.wall
