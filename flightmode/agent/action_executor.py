@@ -21,7 +21,7 @@ from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.stop_postgres_gracefully import stop_postgres
 from flightmode.agent.wakeup import Wakeup
 from flightmode.decide.only_copy import judge_old_data
-from flightmode.errors import AgentError, FenceError, FlightmodeError
+from flightmode.errors import AgentError, FenceError, FlightmodeError, InternalBug
 from flightmode.fence.port import Fence, FenceStartRequest
 from flightmode.model.cluster import action as verbs
 from flightmode.model.cluster.action import Action
@@ -116,7 +116,7 @@ class ActionExecutor:
                 _log.info("action failed", action=type(action).__name__, why=str(failure))
             except Exception as failure:
                 # A file write that hits a full disk must not stop a healthy primary's renewals.
-                outcomes.append(ActionOutcome(action, f"FM699: {type(failure).__name__}: {failure}"))
+                outcomes.append(ActionOutcome(action, InternalBug.with_code(f"{type(failure).__name__}: {failure}")))
                 _log.exception("action failed unexpectedly", action=type(action).__name__)
             else:
                 outcomes.append(ActionOutcome(action, None))

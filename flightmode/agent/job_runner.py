@@ -12,19 +12,12 @@ import structlog
 
 from flightmode.agent.clock import Clock
 from flightmode.agent.wakeup import Wakeup
-from flightmode.errors import AgentError, FlightmodeError
+from flightmode.errors import FlightmodeError, InternalBug, JobRunnerBusy
 from flightmode.model.cluster.cluster_state import StandbyCompletion
 from flightmode.model.cluster.view import JobResult, RunningAgentJob
 from flightmode.model.wal.copy_survey import CopySurvey
 
 _log = structlog.get_logger("agent.job")
-
-
-class JobRunnerBusy(AgentError):
-    """Another job is running, so this one did not start."""
-
-    code = "FM620"
-    retry = True
 
 
 class JobRunner:
@@ -61,13 +54,13 @@ class JobRunner:
         try:
             value = await work
         except asyncio.CancelledError:
-            error = self._given_up or "FM620: the job was cancelled"
+            error = self._given_up or JobRunnerBusy.with_code("the job was cancelled")
             _log.info("job cancelled", job=job.kind, term=job.term, why=error)
         except FlightmodeError as failure:
             error, case, preview = str(failure), failure.case, failure.preview
             _log.error("job failed", job=job.kind, term=job.term, error=error)
         except Exception as failure:
-            error = f"FM699: {type(failure).__name__}: {failure}"
+            error = InternalBug.with_code(f"{type(failure).__name__}: {failure}")
             _log.exception("job failed unexpectedly", job=job.kind, term=job.term)
         finally:
             completion = value if isinstance(value, StandbyCompletion) else None
@@ -95,13 +88,13 @@ class JobRunner:
         if job is None or not job.source or job.source == leader or self._task is None:
             return
         if self._given_up is None:
-            self._given_up = f"FM620: {job.source} no longer leads, so the {job.kind} was cancelled"
+            self._given_up = JobRunnerBusy.with_code(f"{job.source} no longer leads, so the {job.kind} was cancelled")
             self._task.cancel()
 
     def cancel_nowait(self, why: str) -> None:
         """Cancel the running job once, without waiting.  It may take its time to clean up."""
         if self.running is not None and self._task is not None and self._given_up is None:
-            self._given_up = f"FM620: {why}"
+            self._given_up = JobRunnerBusy.with_code(why)
             self._task.cancel()
 
     async def cancel(self) -> None:

@@ -24,7 +24,7 @@ from flightmode.decide.election import is_completion_unwanted
 from flightmode.decide.member_record import differs_materially
 from flightmode.decide.sync_set import needs_disk_probe
 from flightmode.decide.update_memory import refresh_memory
-from flightmode.errors import FenceError, StoreError
+from flightmode.errors import FenceError, RuleBroken, StoreError
 from flightmode.fence.port import FenceEvent, PostmasterExited, ProcessTreeEmpty
 from flightmode.model.cluster.action import Promote, Publish
 from flightmode.model.cluster.decision import Decision
@@ -240,7 +240,7 @@ def _decide_safely(view: View) -> Decision:
     except Exception as broken:
         # A crashed agent would report nothing, and would crash again after its restart.
         _log.exception("could not make a decision: doing nothing")
-        problem = f"FM698: a decision broke an invariant: {broken!r}"
+        problem = RuleBroken.with_code(f"a decision broke an invariant: {broken!r}")
         return Decision("bug: nothing", problem, (), view.memory, _BROKEN_S, problem)
 
 

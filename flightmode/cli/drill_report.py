@@ -8,6 +8,7 @@ from rich.text import Text
 
 from flightmode.cli.output import format_time
 from flightmode.cli.terminal import HangingText
+from flightmode.errors import DrillProvedNothing, DrillWentWrong
 from flightmode.model.drills.drill import (
     WITH_FAULT,
     DrillKind,
@@ -111,7 +112,9 @@ def render_remedies(results: Sequence[DrillResultRecord]) -> Iterator[HangingTex
         if each.verdict is DrillVerdict.PASSED:
             continue
         yield HangingText(Text.assemble(f"{each.kind}: ", _render_verdict(each), f": {each.reason}"), 2)
-        code = {DrillVerdict.FAILED: "FM687", DrillVerdict.UNKNOWN: "FM688"}.get(each.verdict)
+        code = {DrillVerdict.FAILED: DrillWentWrong.code, DrillVerdict.UNKNOWN: DrillProvedNothing.code}.get(
+            each.verdict
+        )
         typed = [f"flightmode explain {code}"] if code else [one.remedy for one in each.refusals]
         yield from (HangingText(Text(f"  type: {one}")) for one in dict.fromkeys(typed))
 

@@ -8,6 +8,7 @@ data (I2, I10).
 from flightmode.decide.builders import make_decision, recent_job_error
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.unusable_data import unusable_data_reason
+from flightmode.errors import DataWithoutCluster
 from flightmode.model.cluster.action import Initdb, SwapState
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.cluster.decision import Decision
@@ -30,7 +31,7 @@ def decide_bootstrap(view: View) -> Decision:
         return make_decision(view, "bootstrap: wait", why, wake_s=0.1)
     holders = [name for name in others if not _has_no_data(view, name)]
     if holders:
-        problem = f"FM611: etcd holds no cluster, but {', '.join(holders)} has or may have data"
+        problem = DataWithoutCluster.with_code(f"etcd holds no cluster, but {', '.join(holders)} has or may have data")
         why = "etcd may have lost its data, so no new cluster is created; a person has to decide"
         return make_decision(view, "bootstrap: refuse", why, problem=problem)
     failed = recent_job_error(view, JobKind.INITDB)

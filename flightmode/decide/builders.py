@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from flightmode.errors import PostgresStartFailed
 from flightmode.model.cluster.action import Action
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.decision_memory import DecisionMemory
@@ -62,7 +63,7 @@ def early_exit_error(view: View, within_s: float | None = None) -> str | None:
     if view.now_s - started.ended_s >= (within_s or view.policy.job_retry_s):
         return None
     said = f": {view.server.last_words}" if view.server.last_words else ""
-    return f"FM612: PostgreSQL was started and exited before it came up{said}"
+    return PostgresStartFailed.with_code(f"PostgreSQL was started and exited before it came up{said}")
 
 
 def recent_job_error(view: View, *kinds: str) -> str | None:

@@ -8,6 +8,7 @@ decide.
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.errors import StateSuperseded
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import ObservedMember
 from flightmode.model.cluster.view import View
@@ -23,7 +24,7 @@ def report_outdated_state(view: View) -> Decision:
     """Report that etcd's state is outdated, and take no action."""
     state, fence = cluster_state_of(view), view.fence
     why = f"etcd says {state.leader} leads term {state.term}, but this node saw term {fence.term}"
-    problem = f"FM632: {why}: etcd was restored from a backup"
+    problem = StateSuperseded.with_code(f"{why}: etcd was restored from a backup")
     return make_decision(view, "superseded: wait", f"{why}: leaving everything as it is", problem=problem)
 
 
@@ -83,7 +84,7 @@ def hold_if_state_outdated(view: View) -> Decision | None:
     newer = evidence_of_newer_state(view)
     if newer is not None:
         term = cluster_state_of(view).term
-        problem = f"FM632: {newer}, but etcd says term {term}: etcd was restored from a backup"
+        problem = StateSuperseded.with_code(f"{newer}, but etcd says term {term}: etcd was restored from a backup")
         why = f"{newer}: nothing is started here until a person decides"
         return make_decision(view, "leading: superseded", why, problem=problem, wake_s=0.1)
     name = silent_node_to_await(view)

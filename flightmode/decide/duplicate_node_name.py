@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.primary_permission import leader_ttl_s
+from flightmode.errors import DuplicateNodeName
 from flightmode.model.cluster.action import FencePostgres
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.member import ObservedMember
@@ -100,7 +101,7 @@ def report_duplicate_name(view: View, decision: Decision) -> Decision:
 
 def _duplicate_name_message(view: View) -> str:
     mine, theirs = view.machine, find_duplicate_machine(view)
-    return f"FM614: two machines are called {view.me.name}: this one ({mine}), and {theirs}"
+    return DuplicateNodeName.with_code(f"two machines are called {view.me.name}: this one ({mine}), and {theirs}")
 
 
 def must_not_publish(view: View) -> bool:

@@ -8,6 +8,7 @@ kept the fence or PostgreSQL from learning of mode solo, they are told now.
 from flightmode.decide.builders import IDLE_S, make_decision
 from flightmode.decide.primary_permission import fence_actions, is_solo_confirmed
 from flightmode.decide.sync_set import clear_sync_standby_names
+from flightmode.errors import StoreReadOnly, StoreUnknown
 from flightmode.model.cluster.action import Action
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.decision_memory import DecisionMemory
@@ -30,7 +31,7 @@ def decide_without_etcd(view: View) -> Decision:
         why = "etcd has not answered since this agent started: waiting for it"
     if view.server.run is PostgresRunState.PRIMARY:
         why += _describe_time_left(view)
-    problem = "FM101: no majority of etcd answers" if silent_s > view.policy.ttl_s else None
+    problem = StoreUnknown.with_code("no majority of etcd answers") if silent_s > view.policy.ttl_s else None
     actions, memory = _act_on_last_state(view)
     return make_decision(view, "isolation: wait", why, *actions, memory=memory, wake_s=_WAITING_S, problem=problem)
 
@@ -51,7 +52,7 @@ def _act_on_last_state(view: View) -> tuple[tuple[Action, ...], DecisionMemory]:
 def _report_etcd_read_only(view: View, for_s: float) -> Decision:
     why = f"etcd answers but has accepted no writes for {for_s:.0f} s"
     then = _describe_time_left(view) if view.server.run is PostgresRunState.PRIMARY else ""
-    problem = "FM103: etcd answers but accepts no writes: no standby can take over until it does"
+    problem = StoreReadOnly.with_code("etcd answers but accepts no writes: no standby can take over until it does")
     told = f"{why}: leaving everything as it is{then}"
     wake_s = _WAITING_S if for_s < _NEWLY_S else IDLE_S
     actions, memory = _act_on_last_state(view)

@@ -22,7 +22,7 @@ from flightmode.decide.rejoin_backoff import await_next_attempt
 from flightmode.decide.standby_wakeup import delay_until_claim_s
 from flightmode.decide.switchover import take_back_term
 from flightmode.decide.unusable_data import is_pre_upgrade_data, unusable_data_reason
-from flightmode.errors import SourceNotReady
+from flightmode.errors import LeaderNotInConfig, LeaderUnready, PausedPrimary, PostgresSilent, SourceNotReady
 from flightmode.model.cluster.action import (
     Clone,
     FencePostgres,
@@ -103,7 +103,7 @@ def _stop_if_wal_is_gone(view: View) -> Decision | None:
 def _handle_unresponsive(view: View) -> Decision:
     if view.server.run is PostgresRunState.STARTING:
         return make_decision(view, "following: starting", "waiting for PostgreSQL to come up", wake_s=0.1)
-    problem = "FM601: PostgreSQL is running but does not answer"
+    problem = PostgresSilent.with_code("PostgreSQL is running but does not answer")
     return make_decision(view, "following: silent", "PostgreSQL does not answer", problem=problem)
 
 
@@ -124,7 +124,7 @@ def _step_down(view: View) -> Decision:
     state = cluster_state_of(view)
     holds = state.pause is not None and view.wall_s < state.pause.until_wall_s
     if holds and view.me.name not in state.passed_over:
-        problem = f"FM609: {state.leader} leads, but a primary keeps running here during the pause"
+        problem = PausedPrimary.with_code(f"{state.leader} leads, but a primary keeps running here during the pause")
         return make_decision(view, "following: paused", "paused: nothing is fenced", problem=problem)
     why = f"{state.leader} leads term {state.term}: this node must not run a primary"
     return make_decision(view, "following: step down", why, FencePostgres(state.term, why), wake_s=SOON_S)
@@ -189,7 +189,7 @@ def _report_unknown_leader(view: View) -> Decision | None:
     if leader in view.policy.database_nodes:
         return None
     why = f"{leader} leads, but is not a database node in this node's flightmode.toml"
-    return make_decision(view, "following: stranger", why, problem=f"FM613: {why}")
+    return make_decision(view, "following: stranger", why, problem=LeaderNotInConfig.with_code(why))
 
 
 def _check_streaming(view: View) -> Decision:
@@ -212,7 +212,7 @@ def _check_streaming(view: View) -> Decision:
         wake_s = min(wake_s, 0.1)
     problem = None
     if away_s > _ASTRAY_S and _ready_leader_record(view) is not None:
-        problem = f"FM610: {why} although the leader is up"
+        problem = LeaderUnready.with_code(f"{why} although the leader is up")
     return make_decision(view, "following: wait", why, memory=memory, wake_s=wake_s, problem=problem)
 
 

@@ -50,6 +50,7 @@ from flightmode.decide.sync_set import catch_up_check_delay_s, loss_check_delay_
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.decide.wal_order import are_commits_on_witness
 from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
+from flightmode.errors import DataGone, PausedDown, PostgresSilent, SyncNamesOverridden
 from flightmode.model.cluster.action import (
     Action,
     Admit,
@@ -160,7 +161,7 @@ def _decide_by_postgres_state(view: View) -> Decision:
         case PostgresRunState.STARTING:
             return _decide_while_starting(view)
         case PostgresRunState.SILENT:
-            problem = "FM601: PostgreSQL is running but does not answer"
+            problem = PostgresSilent.with_code("PostgreSQL is running but does not answer")
             why = "PostgreSQL does not answer; the fence stops it if the permission ends"
             return make_decision(view, "leading: silent", why, *fence_actions(view), problem=problem)
         case PostgresRunState.DYING if not view.fence.reachable:
@@ -245,7 +246,9 @@ def _report_sync_override(view: View, decision: Decision) -> Decision:
     """Report an outside setting that keeps commits from waiting (I2). Only a person can undo it."""
     if decision.problem is not None or not view.memory.overruled:
         return decision
-    problem = "FM631: synchronous_standby_names was set outside Flightmode: no standby can take over"
+    problem = SyncNamesOverridden.with_code(
+        "synchronous_standby_names was set outside Flightmode: no standby can take over"
+    )
     return replace(decision, problem=problem)
 
 
@@ -338,7 +341,7 @@ def _decide_while_stopped(view: View) -> Decision:
         # roles as they are (I7), so no other node may serve meanwhile.
         return _start_in_place(view) if view.job is None else _wait_for_job(view)
     if state.pause is not None:
-        problem = "FM604: PostgreSQL is down here and the cluster is paused"
+        problem = PausedDown.with_code("PostgreSQL is down here and the cluster is paused")
         why = "paused: nothing is started and no standby takes over until `flightmode resume`"
         return make_decision(view, "leading: paused", why, problem=problem)
     if view.memory.promoting_since_s is not None:
@@ -417,7 +420,7 @@ def _handle_missing_data(view: View) -> Decision:
         return _await_handover(view, state.handover)
     if state.pause is None and successor is not None:
         return _offer_handover(view, successor)
-    problem = "FM602: this node leads, but its data directory is missing"
+    problem = DataGone.with_code("this node leads, but its data directory is missing")
     why = "the leader's data is missing; a person has to decide"
     return make_decision(view, "leading: no data", why, problem=problem)
 

@@ -14,6 +14,19 @@ from flightmode.decide.etcd_upkeep import etcd_quota_warnings
 from flightmode.decide.major_upgrade.shared_rules import local_upgrade_report
 from flightmode.decide.recovery.answer_survey import add_wal_end, has_replayed_all
 from flightmode.decide.wal_order import summarize_witness_wal
+from flightmode.errors import (
+    CommitsLowered,
+    FlightmodeError,
+    HeartbeatsMissing,
+    LocaleUnfit,
+    ProbeFails,
+    RecordUnreadable,
+    ServerRefusedConnection,
+    SettingReverted,
+    SettingsRefused,
+    StoreHalfFull,
+    UnsafeSettingChanged,
+)
 from flightmode.model.cluster.action import Detach, Publish, SwapState
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.cluster.decision import Decision
@@ -210,31 +223,33 @@ def _local_warnings(view: View) -> tuple[str, ...]:
     Readers of the record derive all other findings themselves (preflight/).
     """
     lowered = [f"synchronous_commit is lowered for {who}" for who in view.server.lowered_commit]
-    warnings = _truncate_warnings("FM641", lowered)
-    warnings += [f"FM642: {_unsafe_setting_warning(stray)}" for stray in view.server.stray_settings]
-    warnings += [f"FM643: {unfit}" for unfit in view.server.unfit_locales]
+    warnings = _truncate_warnings(CommitsLowered, lowered)
+    warnings += [UnsafeSettingChanged.with_code(_unsafe_setting_warning(stray)) for stray in view.server.stray_settings]
+    warnings += [LocaleUnfit.with_code(unfit) for unfit in view.server.unfit_locales]
     refused = view.server.refused_settings
-    warnings += [f"FM206: {each}: {KEPT}" for each in refused]
+    warnings += [SettingsRefused.with_code(f"{each}: {KEPT}") for each in refused]
     taken = ", ".join(view.server.taken_out)
     if taken:
-        warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
+        warnings.append(SettingReverted.with_code(f"removed a manual setting of {taken}: Flightmode manages it"))
     for copy in view.server.damaged_conf:
-        warnings.append(f"FM646: a damaged file may have lost some of your settings: check them, and delete {copy}")
+        loss = f"a damaged file may have lost some of your settings: check them, and delete {copy}"
+        warnings.append(SettingReverted.with_code(loss))
     if view.server.last_words and view.server.run in (PostgresRunState.STARTING, PostgresRunState.SILENT):
-        warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
+        warnings.append(ServerRefusedConnection.with_code(f"PostgreSQL refuses logins: {view.server.last_words}"))
     elif (login := view.logins.refused) is not None:
-        warnings.append(f"FM211: PostgreSQL refuses logins to {login.database or 'any database'}: {login.why}")
+        refusal = f"PostgreSQL refuses logins to {login.database or 'any database'}: {login.why}"
+        warnings.append(ServerRefusedConnection.with_code(refusal))
     if view.probe.failing_since_s is not None:
-        warnings.append(f"FM644: PostgreSQL fails its probe: {view.probe.why}")
+        warnings.append(ProbeFails.with_code(f"PostgreSQL fails its probe: {view.probe.why}"))
     unread = [f"this version cannot read an entry in etcd: {key}" for key in view.store.unreadable]
-    warnings += _truncate_warnings("FM110", unread)
-    warnings += [f"FM647: {each}" for each in etcd_quota_warnings(view)]
+    warnings += _truncate_warnings(RecordUnreadable, unread)
+    warnings += [StoreHalfFull.with_code(each) for each in etcd_quota_warnings(view)]
     deaf = missing_heartbeat_warning(view)
     if deaf is not None:
-        warnings.append(f"FM645: detecting a lost primary takes the whole ttl; {deaf}")
+        warnings.append(HeartbeatsMissing.with_code(f"detecting a lost primary takes the whole ttl; {deaf}"))
     silence = missing_promise_warning(view)
     if silence is not None:
-        warnings.append(f"FM645: an outage of etcd would stop writes; {silence}")
+        warnings.append(HeartbeatsMissing.with_code(f"an outage of etcd would stop writes; {silence}"))
     return tuple(warnings)
 
 
@@ -247,14 +262,14 @@ def _unsafe_setting_warning(stray: str) -> str:
     return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"
 
 
-def _truncate_warnings(code: str, warnings: list[str]) -> list[str]:
+def _truncate_warnings(kind: type[FlightmodeError], warnings: list[str]) -> list[str]:
     """Keep only the first few warnings.
 
     There may be thousands, and they go to etcd every second.
     """
     more = len(warnings) - _FEW
-    told = [*warnings[:_FEW], f"and {more} more of this kind"] if more > 0 else warnings
-    return [f"{code}: {each}" for each in told]
+    shown = [*warnings[:_FEW], f"and {more} more of this kind"] if more > 0 else warnings
+    return [kind.with_code(text) for text in shown]
 
 
 def add_witness_wal(view: View, record: MemberRecord) -> MemberRecord:

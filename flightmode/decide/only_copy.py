@@ -4,6 +4,7 @@ from typing import Final
 
 from flightmode.decide.builders import make_decision
 from flightmode.decide.operator_requests import request_for_this_node
+from flightmode.errors import StandbyWasAhead, read_code
 from flightmode.model.cluster.action import FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterState, RequestKind
 from flightmode.model.cluster.decision import Decision
@@ -15,7 +16,6 @@ from flightmode.model.wal.longest_history import Copy, Piece, build_node_copy, f
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
-_AHEAD: Final = "FM633"
 _ENDLESS: Final = Lsn(1 << 63)
 
 
@@ -62,7 +62,9 @@ def _may_be_forced(state: ClusterState, skipped_to: int | None) -> bool:
 
 def report_marked_data(view: View) -> Decision:
     """Report data that an older release has marked as ahead, and refuse to promote it."""
-    problem = f"{_AHEAD}: this standby has WAL that the primary has lost: it keeps its data, and does not follow"
+    problem = StandbyWasAhead.with_code(
+        "this standby has WAL that the primary has lost: it keeps its data, and does not follow"
+    )
     request = request_for_this_node(view, RequestKind.FAILOVER)
     refusal = () if request is None else (FinishRequest(request, False, f"{view.me.name} was not promoted. {problem}"),)
     return make_decision(view, "following: ahead", "keeping this data until a reinit", *refusal, problem=problem)
@@ -74,7 +76,7 @@ def describe_only_copy(store: StoreView, member: MemberRecord) -> str | None:
     leader = None if state is None else store.find_member(state.leader)
     if member.run is PostgresRunState.ABSENT:
         return ""
-    if (member.problem or "").startswith(_AHEAD):
+    if read_code(member.problem) == StandbyWasAhead.code:
         return f"WAL up to {member.position}, which the primary has lost"
     if leader is None or leader.history is None or member.system_identifier != leader.system_identifier:
         return None

@@ -21,6 +21,7 @@ from flightmode.decide.primary_permission import (
 )
 from flightmode.decide.recovery.after_boot import hold_for_longest_history
 from flightmode.decide.recovery.forced_failover import is_completing
+from flightmode.errors import PromotionStuck
 from flightmode.model.cluster.action import Promote, SetSyncNames, StopPostgres, SwapState
 from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.cluster.decision import Decision
@@ -92,7 +93,7 @@ def _wait_for_fence(view: View) -> Decision:
     if left_s > 0:
         return make_decision(view, "leading: unguarded", why, wake_s=0.1)
     if previous is None or not _is_promotion_unrequested(view) or cluster_state_of(view).pause is not None:
-        problem = f"FM603: the fence has not answered for {waited_s:.0f} s: nothing is promoted"
+        problem = PromotionStuck.with_code(f"the fence has not answered for {waited_s:.0f} s: nothing is promoted")
         return make_decision(view, "leading: unguarded", why, problem=problem)
     return _hand_back_leadership(view, previous, f"{why}: {previous} gets the lead back", view.memory)
 
@@ -117,7 +118,7 @@ def _await_promotion(view: View, since_s: float) -> Decision:
     if _handback_target(view) is None:
         memory = replace(view.memory, promoting_since_s=None)
         why = "the promotion is taking too long and no other node can lead: trying again"
-        problem = f"FM603: the promotion has not finished after {waited_s:.0f} s"
+        problem = PromotionStuck.with_code(f"the promotion has not finished after {waited_s:.0f} s")
         return make_decision(view, "leading: promote again", why, memory=memory, problem=problem)
     why = "the promotion is taking too long: stopping PostgreSQL to give the lead back"
     return make_decision(view, "leading: give up", why, stop, wake_s=0.1)

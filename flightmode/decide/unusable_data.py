@@ -1,5 +1,6 @@
 """Reasons why a node must not start PostgreSQL on its data directory."""
 
+from flightmode.errors import DataDirUnreadable, DataForeign, DataOfOtherVersion, DataUnfinished
 from flightmode.model.cluster.view import View
 from flightmode.model.postgres.major_upgrade import SWAPPED
 from flightmode.model.postgres.postgres_state import DataDirectory
@@ -12,17 +13,19 @@ def unusable_data_reason(view: View, data: DataDirectory | None) -> str | None:
     """
     state = view.store.state
     if data is None:
-        return "FM605: the data directory cannot be read"
+        return DataDirUnreadable.with_code("the data directory cannot be read")
     if state is not None and data.system_identifier != state.system_identifier:
-        return (
-            f"FM606: the data directory belongs to another cluster (system identifier "
+        return DataForeign.with_code(
+            f"the data directory belongs to another cluster (system identifier "
             f"{data.system_identifier}, the cluster's is {state.system_identifier})"
         )
     major = view.policy.pg_major if state is None else state.postgres_major(view.policy.pg_major)
     if data.pg_major != major:
-        return f"FM607: the data directory is from PostgreSQL {data.pg_major}, flightmode.toml says {major}"
+        return DataOfOtherVersion.with_code(
+            f"the data directory is from PostgreSQL {data.pg_major}, flightmode.toml says {major}"
+        )
     if data.unfinished is not None:
-        return f"FM608: a {data.unfinished} was started here but did not finish"
+        return DataUnfinished.with_code(f"a {data.unfinished} was started here but did not finish")
     return None
 
 

@@ -19,6 +19,13 @@ class StandbyIncomplete(AgentError):
     hint = "flightmode explain FM617"
 
 
+class JobRunnerBusy(AgentError):
+    """Another job is running, so this one did not start."""
+
+    code = "FM620"
+    retry = True
+
+
 class DutyLost(AgentError):
     """A duty of the steward has passed to another node, which continues it."""
 

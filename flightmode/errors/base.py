@@ -59,9 +59,14 @@ class FlightmodeError(Exception):
         self.hint_text = self.hint if hint is None else hint
 
     def __str__(self) -> str:
-        return f"{self.code}: {self.message}"
+        return self.with_code(self.message)
+
+    @classmethod
+    def with_code(cls, text: str) -> str:
+        """Return `CODE: text`, the form in which records store a problem or a warning."""
+        return f"{cls.code}: {text}"
 
 
-def read_code(told: str | None) -> str:
-    """Return the code of a problem or a warning.  Records store these as `str` prints an error: `CODE: text`."""
-    return (told or "").partition(":")[0]
+def read_code(report: str | None) -> str:
+    """Return the code of a problem or a warning that `with_code` has formatted."""
+    return (report or "").partition(":")[0]

@@ -14,6 +14,7 @@ from typing import Final
 
 import structlog
 
+from flightmode.errors import InternalBug
 from flightmode.heartbeat.datagram import HeartbeatMessage, ReplayGuard, decode_heartbeat, encode_heartbeat
 from flightmode.heartbeat.last_heard import HeartbeatChannel, HeartbeatTracker
 from flightmode.heartbeat.polling_receiver import HeartbeatSockets
@@ -90,7 +91,7 @@ class NetworkHeartbeats:
             except* Exception as failures:
                 # Heartbeats only inform, so a bug here must not end the agent,
                 # which renews the primary.
-                self._deaf = f"FM699: can't listen for heartbeats: {failures.exceptions[0]!r}"
+                self._deaf = InternalBug.with_code(f"can't listen for heartbeats: {failures.exceptions[0]!r}")
                 _log.exception("heartbeats failed unexpectedly")
             finally:
                 self._ears.mark_stopped()

@@ -10,7 +10,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.errors import AgentUnavailable, FileMissing, FileUnsafe, StoreUnknown
+from flightmode.errors import AgentUnavailable, FileMissing, FileUnsafe, OrderUnsigned, StoreUnknown
 from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.store import keys, signatures
 from flightmode.store.port import Compare, Op, Put, Store, StoreChange, StoreEntry, StoreSnapshot, Txn
@@ -123,5 +123,5 @@ class SignedStore:
             record = signatures.decrypt_certificate_keys(known.keys, record)
         if record is None and self._logged.get(entry.key) != entry.mod_revision:
             self._logged[entry.key] = entry.mod_revision
-            _log.warning("no database node has signed a record", code="FM628", key=entry.key)
+            _log.warning("no database node has signed a record", code=OrderUnsigned.code, key=entry.key)
         return VOID if record is None else record

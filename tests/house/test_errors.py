@@ -28,6 +28,8 @@ BRANCHES = {
     "ArchiveError": "FM9",
     "NotifyError": "FM9",
 }
+OUTSIDE_THEIR_RANGE = {"FM616", "FM628", "FM890", "FM891", "FM892"}
+"""These were released with a number of another branch, and a code never changes."""
 
 
 def every() -> list[type[FlightmodeError]]:
@@ -52,7 +54,7 @@ def test_an_error_has_a_code_of_its_branch_and_a_command_as_its_hint(
     error: type[FlightmodeError],
 ) -> None:
     (branch,) = [base.__name__ for base in error.__mro__ if base.__name__ in BRANCHES]
-    assert re.fullmatch(BRANCHES[branch] + r"\d\d", error.code)
+    assert re.fullmatch(BRANCHES[branch] + r"\d\d", error.code) or error.code in OUTSIDE_THEIR_RANGE
     assert "code" in vars(error)
     assert error.__doc__
     # The status comes from sysexits.h, or is 1 for a valid request that failed or was refused.

@@ -11,6 +11,7 @@ from flightmode.health.collect_findings import collect_findings, summarize_healt
 from flightmode.health.customer_impact import judge_customer_impact
 from flightmode.health.facts import NO_EVIDENCE, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
+from flightmode.health.finding_codes import CertificateEnds, DiskFills, DiskNearlyFull, FenceSilent
 from flightmode.health.major_upgrade_status import describe_upgrade_phase, has_just_failed, is_planned_wait
 from flightmode.health.witness_wal_checks import find_current_progress, find_last_progress
 from flightmode.model.cluster.cluster_state import ClusterState
@@ -204,7 +205,7 @@ def _describe_role(member: MemberRecord, state: ClusterState | None, *, heard: b
     return str(member.run) if heard else "silent"
 
 
-_OF_ITS_RECORD = ("FM663", "FM664", "FM665", "FM666")
+_OF_ITS_RECORD = (FenceSilent.code, DiskFills.code, DiskNearlyFull.code, CertificateEnds.code)
 """Findings that are derived from a node's record, and that /status also lists among its `warnings`."""
 
 

@@ -31,6 +31,7 @@ from flightmode.decide.primary_permission import (
 from flightmode.decide.sync_set import is_standby_alive
 from flightmode.decide.unusable_data import unusable_data_reason
 from flightmode.decide.yield_to_forced_failover import yield_to_forced_failover
+from flightmode.errors import UpgradeStranded
 from flightmode.model.cluster.action import KillRemnants, Prepare, StartPostgres
 from flightmode.model.cluster.cluster_state import CommitMode, RequestKind
 from flightmode.model.cluster.decision import Decision
@@ -181,7 +182,7 @@ def _end_with_restored_data(view: View, upgrade: MajorUpgradeRecord) -> Decision
     state, standby = cluster_state_of(view), view.store.find_member(upgrade.standby)
     if standby is not None and standby.run is not PostgresRunState.ABSENT and not _is_standby_silent(view, upgrade):
         why = f"{standby.name} is back, and may have more commits than the restored data"
-        return wait_during_upgrade(view, why, f"FM615: {why}")
+        return wait_during_upgrade(view, why, UpgradeStranded.with_code(why))
     others = {*state.passed_over, *state.sync, *view.policy.database_nodes} - {view.me.name}
     alone = replace(state, mode=CommitMode.SOLO, sync=(), passed_over=tuple(sorted(others)))
     why = f"{upgrade.why}; then a person restored the backups"
@@ -212,7 +213,8 @@ def _bring_up_new_primary(view: View, upgrade: MajorUpgradeRecord) -> Decision |
         return _run_upgrade_step(view, upgrade, UpgradeStepKind.SWITCH)
     if stage is not UpgradeStage.SWITCHED:
         why = f"the upgrade failed here, and only {upgrade.standby} can bring the old version back"
-        return wait_during_upgrade(view, why, f"FM615: {why}" if upgrade.phase is UpgradePhase.RETURNING else None)
+        problem = UpgradeStranded.with_code(why) if upgrade.phase is UpgradePhase.RETURNING else None
+        return wait_during_upgrade(view, why, problem)
     if view.server.run is PostgresRunState.STOPPED:
         return _start_new_version(view, upgrade)
     if view.server.run is PostgresRunState.DYING and view.fence.reachable:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.operator_requests import build_planned_stop, request_for_this_node
 from flightmode.decide.recovery.survey import Survey, describe_lack, find_job_result
+from flightmode.errors import LeaderLacksWal
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.action import CompleteStandby, Detach, FinishRequest, StartPostgres
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
@@ -97,7 +98,7 @@ def _handle_failure(view: View, survey: Survey, result: JobResult) -> Decision:
     """Report FM634, show the loss to a person who asks, and try again."""
     why = describe_lack(survey.lacking)
     unknown = () if result.completion is None else result.completion.unknown
-    problem = ". ".join([f"FM634: {why}", result.error or "That WAL could not be added", *unknown])
+    problem = ". ".join([LeaderLacksWal.with_code(why), result.error or "That WAL could not be added", *unknown])
     request = request_for_this_node(view, RequestKind.FAILOVER)
     if request is not None and (request.stop_at_any_loss or request.trust_backups or _has_loss_grown(view, result)):
         silent = () if result.completion is None else result.completion.silent

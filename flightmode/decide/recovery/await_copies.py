@@ -23,6 +23,7 @@ from flightmode.decide.recovery.survey import (
     may_have_been_primary,
     was_shut_down_cleanly,
 )
+from flightmode.errors import LeaderLacksWal
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.action import FinishRequest, ListCopies
 from flightmode.model.cluster.cluster_state import RequestKind
@@ -136,7 +137,7 @@ def _can_keep_unlogged_tables(view: View, survey: Survey) -> bool:
 def _wait(view: View, survey: Survey, awaited: list[str], *, advice: str) -> Decision | None:
     """Repeat the survey, and answer a person who wants to go on without the awaited copies."""
     why = f"waiting for {' and '.join(awaited)}, which may have commits that this node lacks"
-    finding = f"FM634: {view.me.name} is {why}"
+    finding = LeaderLacksWal.with_code(f"{view.me.name} is {why}")
     problem = f"{finding}. {advice}"
     request = request_for_this_node(view, RequestKind.FAILOVER)
     if request is not None and not request.trust_backups:

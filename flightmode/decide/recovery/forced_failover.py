@@ -11,6 +11,7 @@ from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.member_freshness import is_member_fresh
 from flightmode.decide.operator_requests import build_planned_stop
 from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.errors import JobRunnerBusy
 from flightmode.errors.base import ErrorCase
 from flightmode.model.cluster.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterRequest, CommitMode, StandbyCompletion
@@ -23,7 +24,6 @@ from flightmode.model.wal.longest_history import Copy, SilentCopy, build_node_co
 
 _REQUEST_LASTS_S: Final = 120.0
 _EXTEND_EVERY_S: Final = 20.0
-_CANCELLED: Final = "FM620"
 _KNOWN_END: Final = (PostgresRunState.STANDBY, PostgresRunState.ABSENT)
 
 
@@ -54,7 +54,11 @@ def decide_completion(view: View, request: ClusterRequest) -> Decision | None:
         return None
     result = view.job_result(JobKind.COMPLETE)
     # A leader that has renewed since the job began may have sent more WAL.
-    if result is None or view.memory.completing != _name_attempt(view, request) or result.error_code == _CANCELLED:
+    if (
+        result is None
+        or view.memory.completing != _name_attempt(view, request)
+        or result.error_code == JobRunnerBusy.code
+    ):
         return _begin_completion(view, request)
     if result.completion is None:
         return _handle_failure(view, request, result)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from flightmode.decide.builders import SOON_S, make_decision
 from flightmode.decide.operator_requests import request_for_this_node
 from flightmode.decide.primary_permission import cluster_state_of
+from flightmode.errors import LeaderLacksWal
 from flightmode.model.cluster.action import FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.cluster.decision import Decision
@@ -101,8 +102,8 @@ def ask_about_storages(view: View, own: Copy, doubted: Sequence[Copy]) -> Decisi
         return make_decision(view, "leading: answered", why, *finish, memory=memory, wake_s=SOON_S)
     held = " and ".join(f"{copy.name} has WAL up to {copy.end} on timeline {copy.history.timeline}" for copy in doubted)
     why = f"the WAL of {own.name} ends at {own.end}, but {held}, which no machine of this cluster knows"
-    problem = (
-        f"FM634: {why}. If the machines were reset to a snapshot, add it with `flightmode failover --to {own.name} "
+    problem = LeaderLacksWal.with_code(
+        f"{why}. If the machines were reset to a snapshot, add it with `flightmode failover --to {own.name} "
         "--accept-data-loss --trust-backups`. If a clone of the cluster wrote it, turn the clone off, and type "
         "--drop-commits in place of --trust-backups"
     )

@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from typing import Any, Self
 
 from flightmode.errors import (
+    AgentUnavailable,
     ClusterTooOld,
     FlightmodeError,
     NodeUnreachable,
@@ -121,7 +122,7 @@ class ClusterClient:
             if answer.status == 202:
                 return answer
             failure_told = error_from_response(answer)
-            if failure_told.code != "FM510":
+            if failure_told.code != AgentUnavailable.code:
                 raise failure_told
             failures.append(failure_told)
         raise self._unreachable_error(failures)

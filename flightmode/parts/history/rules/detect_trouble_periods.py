@@ -5,6 +5,18 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
+from flightmode.errors import ReachTested
+from flightmode.health.finding_codes import (
+    Alone,
+    EtcdVoteMissing,
+    MachineDown,
+    NobodyServes,
+    NoCluster,
+    NodeSilent,
+    PrimaryLost,
+    StandbyAstray,
+    Unseen,
+)
 from flightmode.model.cluster.term_cause import TermKind
 from flightmode.model.monitoring.history_record import HistoryEvent, HistoryEventKind
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
@@ -14,11 +26,20 @@ from flightmode.parts.history.rules.up_down_periods import old_primary_silence_s
 SILENT: Final = "silent"
 FRESH_S: Final = 30.0
 """A record that ends this close to the present is up to date."""
-OF_A_FAILOVER: Final = ("FM652", "FM653", "FM654", "FM656", "FM661", "FM662", "FM669", "FM680")
+OF_A_FAILOVER: Final = (
+    NobodyServes.code,
+    PrimaryLost.code,
+    Alone.code,
+    StandbyAstray.code,
+    EtcdVoteMissing.code,
+    NodeSilent.code,
+    MachineDown.code,
+    Unseen.code,
+)
 """The findings that a failover causes.  They repeat what its own lines say."""
 _INSTALLS_S: Final = 600.0
 _SETTLES_S: Final = 10.0
-_NO_TROUBLE: Final = ("FM651", "FM967")
+_NO_TROUBLE: Final = (NoCluster.code, ReachTested.code)
 """A cluster that is being created, and a test alarm."""
 
 
