@@ -44,7 +44,7 @@ from tests.hosts.hats_project import PAGE, PROJECT, URLS, describe_project
 from tests.hosts.machines import FLIGHTMODE, NODES
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab_of, until_served
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 
 _BENCH: Final = Path(__file__).resolve().parent
 _FIRST, _CODE, _VARIABLE, _EMPTY = "first deploy", "code-only deploy", "changed variable", "empty provision"

@@ -29,7 +29,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.host_names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback_lab import LoopbackLab
 from flightmode.model.app.jobs import DATABASE, JobRunnerSettings
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.store import codec
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

@@ -2,7 +2,7 @@
 
 import typer
 
-from flightmode.parts.app.operations.ci_secret import CiAccess, load_ci_access
+from flightmode.parts.app.deploy.ci.secret import CiAccess, load_ci_access
 
 
 def choose_ci_access(context: typer.Context) -> CiAccess | None:

@@ -9,9 +9,9 @@ from flightmode.model.app.image_release import IMAGE_COMMAND
 from flightmode.operations.backups.init_options import list_missing_key_files
 from flightmode.operations.init import NewClusterDir
 from flightmode.operations.local.config_file import list_nearby_configs
-from flightmode.parts.app.operations.init_options import SECRETS_FILE
-from flightmode.parts.app.project.detect.description import ProjectDescription
-from flightmode.parts.app.project.detect.django import RETRY_MIDDLEWARE
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.django import RETRY_MIDDLEWARE
+from flightmode.parts.app.project.init_options import SECRETS_FILE
 from flightmode.shell_template import sh
 
 

@@ -24,7 +24,7 @@ def require_keys(context: typer.Context) -> None:
         return
     # Imported here, because other commands start faster without it.
     from flightmode.cli.choose_ci_access import choose_ci_access
-    from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE
+    from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
 
     if context.command_path.partition(" ")[2] not in _FOR_CI:
         refuse_keyless_copy(copy)

@@ -35,10 +35,10 @@ from flightmode.machine.debian_load_and_updates import DebianMachine
 from flightmode.model.traffic.proxy_stop_confirmations import StopConfirmation
 from flightmode.model.traffic.proxy_traffic import IdleProbeResult, ProxySample
 from flightmode.node_client import NodeApiClient
-from flightmode.parts.app.rules.hung_web_server import is_database_serving
-from flightmode.parts.app.runner.wake import RunnerWaker
+from flightmode.parts.app.machines.runner.wake import RunnerWaker
 from flightmode.parts.app.workers.boot_hold import BootHold
 from flightmode.parts.app.workers.local_app_state import AppWatcher
+from flightmode.parts.app.workers.rules.hung_web_server import is_database_serving
 from flightmode.parts.app.workers.web_server_guard import WebServerGuard
 from flightmode.parts.drills.proxy.probe_row_writer import DrillWriter
 from flightmode.parts.drills.proxy.writer_supervisor import WriterOrdersClient, WriterSupervisor

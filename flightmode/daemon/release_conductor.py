@@ -17,13 +17,13 @@ from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
 from flightmode.model.app.releases import ARCHIVES_DIR
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.app.operations.conductor import Conductor
-from flightmode.parts.app.operations.deploy_connections import MachineLink
-from flightmode.parts.app.operations.machine_steps import MachineStep
-from flightmode.parts.app.operations.order_session import OrderSession, Superseded
-from flightmode.parts.app.runner.execute import encode_step
-from flightmode.parts.app.runner.relay import RunnerLink, open_relay
-from flightmode.parts.app.store.records import ReleaseRecords
+from flightmode.parts.app.deploy.orders.conductor import Conductor
+from flightmode.parts.app.deploy.orders.execute_step import encode_step
+from flightmode.parts.app.deploy.orders.order_session import OrderSession, Superseded
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
+from flightmode.parts.app.machines.connections import MachineLink
+from flightmode.parts.app.machines.runner.relay import RunnerLink, open_relay
+from flightmode.parts.app.machines.steps import MachineStep
 from flightmode.pki.signing_keys import read_order_keys
 from flightmode.pki.tls_contexts import fast_client_context
 from flightmode.remote.port import RemoteCommandResult

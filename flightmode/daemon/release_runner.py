@@ -1,7 +1,6 @@
 """Runs the steps of a release as root, on a machine of the application.
 
-systemd starts it when the proxy asks, and it exits when it is idle.  See `parts/app/runner/` and
-`parts/app/provision/runner_units.py`.
+systemd starts it when the proxy asks, and it exits when it is idle.  See `parts/app/machines/runner/`.
 """
 
 import argparse
@@ -12,8 +11,8 @@ from pathlib import Path
 from flightmode.config import parse_config
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
-from flightmode.parts.app.runner.execute import execute_step
-from flightmode.parts.app.runner.serve import serve_steps
+from flightmode.parts.app.deploy.orders.execute_step import execute_step
+from flightmode.parts.app.machines.runner.serve import serve_steps
 from flightmode.signals import reset_signals
 
 

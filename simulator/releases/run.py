@@ -8,8 +8,8 @@ from typing import Final
 
 from flightmode.model.app.release_watch import WATCH_S, ReleaseWatch, TrialVerdict, begin_return_watch
 from flightmode.model.monitoring.status import Status, StatusTerm
-from flightmode.parts.app.rules.previous_release import count_minute
-from flightmode.parts.app.rules.release_comparison import (
+from flightmode.parts.app.deploy.rules.previous_release import count_minute
+from flightmode.parts.app.deploy.rules.release_comparison import (
     SwitchObservation,
     begin_watch,
     find_trial_reason,

@@ -31,7 +31,7 @@ from flightmode.operations.credentials.renew_secrets import list_manual_secrets
 from flightmode.operations.credentials.renewal_record import begin_record
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE, parse_ci_secret
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, parse_ci_secret
 from flightmode.pki import client_context, server_context, write_private
 from flightmode.pki.app_certificates import renew_app_certificate
 from flightmode.provision.credentials.secret_catalog import CI_SECRET

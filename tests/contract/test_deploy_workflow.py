@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from flightmode.cli.verbs import VERBS
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
 from tests.contract.actionlint import lint
 
 ROOT = Path(__file__).parents[2]

@@ -52,21 +52,20 @@ from flightmode.model.hosts.api_and_ssh_address import NodeContact
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.parts.app.api.release_routes import ReleaseRoutes
-from flightmode.parts.app.operations import archive_upload, order_client, ordered_deploy
-from flightmode.parts.app.operations.ci_secret import CiAccess
-from flightmode.parts.app.operations.deploy import Deployer
-from flightmode.parts.app.operations.ordered_deploy import CiOrders, OwnerOrders
-from flightmode.parts.app.operations.pack_git_commit import PackedRelease
-from flightmode.parts.app.operations.release_archive import write_image_archive
-from flightmode.parts.app.operations.trusted_release_digests import DIGESTS, DigestFile, compute_digest
-from flightmode.parts.app.rules.release_orders import OrderTargets, end_order
-from flightmode.parts.app.store.archives import KEPT_S, UploadedArchives
-from flightmode.parts.app.store.records import ReleaseRecords
+from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes
+from flightmode.parts.app.deploy.ci.secret import CiAccess
+from flightmode.parts.app.deploy.orders import archive_upload, order_client, ordered_deploy
+from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
+from flightmode.parts.app.deploy.over_ssh import Deployer
+from flightmode.parts.app.deploy.rules.release_orders import OrderTargets, end_order
+from flightmode.parts.app.deploy.store.archives import KEPT_S, UploadedArchives
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
+from flightmode.parts.app.machines.trusted_digests import DIGESTS, DigestFile, compute_digest
+from flightmode.parts.app.release.archive import PackedRelease, write_image_archive
 from flightmode.pki import CertificateAuthority, client_context, server_context
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.app_setup import NAMES, Face
-from tests.unit.operations.app.two_machines import WITH_ENTRY
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
 from tests.wait import WAIT_S, until
 
 NODES = ("ams", "fra")

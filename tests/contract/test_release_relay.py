@@ -21,11 +21,11 @@ from flightmode.config import parse_config
 from flightmode.errors import HostUnreachable
 from flightmode.model.node_users import PROXY_UNIT_NAME
 from flightmode.node_client import NodeApiClient, NodeReply
-from flightmode.parts.app.runner import paths, relay, serve, verified_client
-from flightmode.parts.app.runner.relay import open_relay
-from flightmode.parts.app.runner.routes import RunnerRoutes
-from flightmode.parts.app.runner.serve import serve_steps
-from flightmode.parts.app.runner.wake import RunnerWaker
+from flightmode.parts.app.machines.runner import paths, relay, serve, verified_client
+from flightmode.parts.app.machines.runner.relay import open_relay
+from flightmode.parts.app.machines.runner.routes import RunnerRoutes
+from flightmode.parts.app.machines.runner.serve import serve_steps
+from flightmode.parts.app.machines.runner.wake import RunnerWaker
 from flightmode.pki import CertificateAuthority, client_context, server_context
 from flightmode.pki.certificate_checks import read_certificate
 from flightmode.pki.private_files import APPS, write_private

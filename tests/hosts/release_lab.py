@@ -22,7 +22,7 @@ import tomlkit
 from bench.harness.ports import free_port
 from flightmode.model.app.app_paths import CURRENT, HOME
 from flightmode.model.app.releases import ORDERS_PATH, PATH, OrderOutcome, ReleasesOverview, ReleasesRecord
-from flightmode.parts.app.operations.order_client import find_outcome
+from flightmode.parts.app.deploy.orders.order_client import find_outcome
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.store import codec
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
@@ -30,7 +30,7 @@ from tests.hosts.machines import Founder, Ran
 from tests.hosts.principals import unpack_deputy
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.integration.object_storage import ObjectStorage
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 DOMAIN = "shop.example.test"

@@ -8,8 +8,10 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_paths import HOME, PRODUCTION
-from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.provision import worker_commands
+from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines.sandbox import run_in_sandbox
+from flightmode.parts.app.machines.scripts import INSPECT_WORKERS
+from flightmode.parts.app.workers import steps
 from flightmode.parts.app.workers.replace_workers import MOST_SCOPES
 from flightmode.provision.desired_with_parts import build_desired_host
 from hosts.image import image_with_packages
@@ -102,10 +104,10 @@ def start_workers(hosts: Hosts, *names: str) -> None:
 
 def test_a_successor_starts_while_the_task_finishes_unless_the_worker_runs_once(hosts: Hosts) -> None:
     start_workers(hosts, *CONFIG.app.workers)
-    hosts.ssh("a", worker_commands.RESTART_WORKERS, within_s=25)
+    hosts.ssh("a", steps.RESTART_WORKERS, within_s=25)
     for name in ("plain", "released", "wrapped"):
         until_begun(hosts, name, 2)
-    hosts.ssh("a", worker_commands.restart_worker(app_paths.worker_unit("serial")), within_s=25)
+    hosts.ssh("a", steps.restart_worker(app_paths.worker_unit("serial")), within_s=25)
     until_begun(hosts, "serial", 1)
     hosts.ssh("a", f"touch {HOME}/may-end")
     for name in CONFIG.app.workers:
@@ -121,10 +123,10 @@ def test_a_successor_starts_while_the_task_finishes_unless_the_worker_runs_once(
 def test_finishing_workers_keep_their_release_and_do_not_pile_up(hosts: Hosts) -> None:
     start_workers(hosts, "plain")
     for _ in range(MOST_SCOPES + 2):
-        hosts.ssh("a", worker_commands.restart_worker(app_paths.worker_unit("plain")), within_s=25)
+        hosts.ssh("a", steps.restart_worker(app_paths.worker_unit("plain")), within_s=25)
     until_begun(hosts, "plain", MOST_SCOPES + 1)
     hosts.ssh("a", f"mkdir {app_paths.RELEASES}/s; ln -sfn {app_paths.RELEASES}/s {app_paths.CURRENT}")
-    hosts.ssh("a", f"{deploy_scripts.prune_releases(PRODUCTION, ['s'])}\n[ -d {app_paths.RELEASES}/r ]")
+    hosts.ssh("a", f"{scripts.prune_releases(PRODUCTION, ['s'])}\n[ -d {app_paths.RELEASES}/r ]")
     hosts.ssh("a", f"touch {HOME}/may-end")
     until_ended(hosts, "plain", MOST_SCOPES + 1)
     until_begun(hosts, "plain", MOST_SCOPES + 2)
@@ -132,13 +134,13 @@ def test_finishing_workers_keep_their_release_and_do_not_pile_up(hosts: Hosts) -
 
 def test_a_paused_worker_starts_only_when_it_is_resumed(hosts: Hosts) -> None:
     start_workers(hosts, "plain", "serial")
-    hosts.ssh("a", f"touch {HOME}/may-end\n{worker_commands.PAUSE_WORKERS}")
-    assert hosts.ssh("a", worker_commands.INSPECT_WORKERS).splitlines()[-1] == "workers paused"
+    hosts.ssh("a", f"touch {HOME}/may-end\n{steps.PAUSE_WORKERS}")
+    assert hosts.ssh("a", INSPECT_WORKERS).splitlines()[-1] == "workers paused"
     for name in ("plain", "serial"):
         until_ended(hosts, name, 1)
         hosts.until_true("a", f"systemctl status {app_paths.worker_unit(name)} | grep 'sleep 0.5$'", within_s=30)
         until_begun(hosts, name, 1)
-    hosts.ssh("a", worker_commands.RESUME_WORKERS)
+    hosts.ssh("a", steps.RESUME_WORKERS)
     for name in ("plain", "serial"):
         until_begun(hosts, name, 2)
 
@@ -146,7 +148,7 @@ def test_a_paused_worker_starts_only_when_it_is_resumed(hosts: Hosts) -> None:
 def test_a_reboot_waits_for_the_tasks_and_no_new_one_begins(hosts: Hosts) -> None:
     start_workers(hosts, "plain", "serial")
     hosts.ssh("a", f"systemd-run --on-active=15 --timer-property=AccuracySec=1 touch {HOME}/may-end")
-    hosts.ssh("a", worker_commands.FINISH_TASKS, within_s=60)
+    hosts.ssh("a", steps.FINISH_TASKS, within_s=60)
     assert hosts.ssh("a", f"cat {HOME}/ended.*").splitlines() == [FINISHED] * 2
     hosts.ssh("a", "! pgrep -f '^python3 /opt/busy.py'")
 
@@ -157,6 +159,6 @@ def test_tmp_is_on_the_disk_and_is_emptied_afterwards(hosts: Hosts) -> None:
     disk = hosts.ssh("a", "stat -f -c %T /var/cache")
     assert hosts.ssh("a", f"stat -f -c %T /proc/{pid}/root/tmp") == disk != hosts.ssh("a", "stat -f -c %T /tmp")
     script = "touch /tmp/large; stat -f -c %T /tmp"
-    hosts.ssh("a", deploy_scripts.run_in_sandbox(CONFIG, PRODUCTION.build_unit, "r", script, [], ":"))
+    hosts.ssh("a", run_in_sandbox(CONFIG, PRODUCTION.build_unit, "r", script, [], ":"))
     assert hosts.ssh("a", f"cat {PRODUCTION.log_file}") == disk
     hosts.until_true("a", f'[ -z "$(find {PRODUCTION.temporary_dir} -name large)" ]', within_s=10)

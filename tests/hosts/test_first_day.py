@@ -25,7 +25,7 @@ from tests.hosts.machines import NODES, missing
 from tests.hosts.new_laptop import NewLaptop, install_laptop, unlocked_key
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab_of
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

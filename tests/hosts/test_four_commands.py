@@ -14,7 +14,7 @@ from tests.hosts.hats_project import PAGE, PROJECT, describe_project, read_style
 from tests.hosts.machines import NODES, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

@@ -26,7 +26,7 @@ from tests.hosts.shop_lab import make_wheels_layer
 from tests.image_tools import Registry, isolate_podman, run_registry
 from tests.images import BUSYBOX, Entry, Files, SampleImage, list_busybox_files, symlink
 from tests.integration.object_storage import ObjectStorage
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

@@ -36,7 +36,7 @@ from tests.hosts.upgrade_setup import PAUSE_S, under_load
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, TTL_S, Shop, lab
 from tests.integration.object_storage import ObjectStorage
 from tests.tiers.release import LAST_RELEASE
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

@@ -45,7 +45,7 @@ from tests.hosts.kernel_checks import (
 from tests.hosts.machines import NODES, Founder, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.web_lab import Shop, lab_of
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

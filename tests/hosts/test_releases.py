@@ -19,8 +19,8 @@ import tomlkit
 from flightmode.health.release_finding_codes import ReleaseWentBack
 from flightmode.model.app.app_paths import HOME, WEB_UNIT, worker_unit
 from flightmode.model.app.releases import ARCHIVES_PATH, ORDERS_PATH, PATH, OrderKind, OrderOutcome
-from flightmode.parts.app.operations.trusted_release_digests import compute_digest
-from flightmode.parts.app.runner.serve import IDLE_S
+from flightmode.parts.app.machines.runner.serve import IDLE_S
+from flightmode.parts.app.machines.trusted_digests import compute_digest
 from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.idle_memory import Memory, describe_memory, measure_memory
 from tests.hosts.machines import founder, missing

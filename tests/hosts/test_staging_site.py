@@ -13,7 +13,7 @@ import tomlkit
 from bench.web import web_site
 from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.model.web.staging_site import SECRET, authorization_header
-from flightmode.parts.app.provision.staging_site_isolation import FIREWALL_UNIT
+from flightmode.parts.app.machines.provision.staging_site_isolation import FIREWALL_UNIT
 from flightmode.pki.private_files import write_private
 from hosts.installation import CHECKOUT
 from hosts.prebuilt import copy_library
@@ -23,7 +23,7 @@ from tests.hosts.machines import NODES, missing
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.web_lab import ENTRIES, GENEROUS_S, Shop, lab
 from tests.integration.object_storage import ObjectStorage
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

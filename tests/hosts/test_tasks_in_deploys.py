@@ -17,7 +17,7 @@ from hosts.prebuilt import copy_library
 from tests.hosts.machines import MACHINES, founder, missing
 from tests.hosts.release_lab import APPS, DOMAIN, ReleaseLab
 from tests.hosts.shop_lab import make_wheels_layer
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
 
 pytestmark = [

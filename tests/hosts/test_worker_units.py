@@ -7,9 +7,9 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths, app_report
-from flightmode.parts.app.operations.deploy_scripts import switch_release
-from flightmode.parts.app.provision.worker_monitoring import REMOVAL
-from flightmode.parts.app.rules.worker_crashes import parse_exits
+from flightmode.parts.app.deploy.steps import switch_release
+from flightmode.parts.app.workers.provision.monitoring import REMOVAL
+from flightmode.parts.app.workers.rules.crashes import parse_exits
 from flightmode.provision.desired_with_parts import build_desired_host
 from hosts.image import image_with_packages
 from hosts.lab import Hosts

@@ -18,19 +18,20 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.operations import (
-    deploy_scripts,
-    image_scripts,
-    install_scripts,
-    lock_scripts,
-    one_off_scripts,
-    staging_install_scripts,
-)
-from flightmode.parts.app.project.build_plan import BuildPlan, PackageInstaller
-from flightmode.parts.app.project.python_version import PythonRange
-from flightmode.parts.app.provision import unit_change_commands as app_commands
-from flightmode.parts.app.provision.removal import plan_app_removal
-from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.deploy.provision import unit_change_commands as app_commands
+from flightmode.parts.app.deploy.provision.removal import plan_app_removal
+from flightmode.parts.app.deploy.run import one_off_scripts
+from flightmode.parts.app.deploy.staging import staging_install_scripts
+from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
+from flightmode.parts.app.machines import lock_scripts
+from flightmode.parts.app.machines import scripts as deploy_scripts
+from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
+from flightmode.parts.app.project.rules.python_version import PythonRange
+from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.release.check.steps import run_probe
+from flightmode.parts.app.release.image import steps as image_scripts
+from flightmode.parts.app.release.source import install_scripts
+from flightmode.parts.app.release.source.steps import build_release, distrust_builds, survey_wheels
 from flightmode.parts.drills.disaster import provision_steps, spare_checks
 from flightmode.parts.entry.drain.leaving_machines import _LOOK
 from flightmode.parts.entry.haproxy.provision.nginx_unit import render_nginx_unit
@@ -189,8 +190,8 @@ def _render_deploy(config: Config) -> Iterator[str]:
         for each in plans[:3]
     ]
     steps = (
-        *(deploy_scripts.build_release(config, RELEASE, plan) for plan in (None, *plans)),
-        deploy_scripts.survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
+        *(build_release(config, RELEASE, plan) for plan in (None, *plans)),
+        survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
         install_scripts.list_pythons({"live": at.current_link}),
         render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64, "/etc/flightmode/app-edited"),
         install_scripts.HAS_BUILD_TOOLS,
@@ -202,18 +203,16 @@ def _render_deploy(config: Config) -> Iterator[str]:
         deploy_scripts.receive_file(at, at.archives_dir, RELEASE, "0" * 64),
         image_scripts.prepare_image(at, RELEASE),
         image_scripts.unpack_release(config, RELEASE),
-        deploy_scripts.run_probe(
-            config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)
-        ),
-        deploy_scripts.run_migration(config, RELEASE, "1"),
-        deploy_scripts.switch_release(config, RELEASE),
-        deploy_scripts.stop_app(config),
+        run_probe(config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)),
+        run_migration(config, RELEASE, "1"),
+        switch_release(config, RELEASE),
+        stop_app(config),
         deploy_scripts.check_health(config, within_s=5, is_steady=False),
     )
     yield from (lock_scripts.wrap_in_lock(at, _TOKEN, step) for step in steps)
     yield deploy_scripts.inspect_machine(config)
     yield deploy_scripts.hash_archives(at)
-    yield deploy_scripts.distrust_builds(at)
+    yield distrust_builds(at)
     yield lock_scripts.acquire_lock(at, _TOKEN, "somebody")
     yield lock_scripts.acquire_lock(at, lock_scripts.make_conductor_token(7), "the cluster")
     yield lock_scripts.renew_lock(at, _TOKEN)

@@ -19,21 +19,21 @@ from uv import find_uv_bin
 
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
-from flightmode.parts.app.operations import deploy_rules
-from flightmode.parts.app.operations.deploy_connections import DeployMachines, SshLink
-from flightmode.parts.app.operations.install_scripts import get_locked_uv
-from flightmode.parts.app.operations.pack_git_commit import pack_release
-from flightmode.parts.app.operations.release_builder import ReleaseBuilder
-from flightmode.parts.app.operations.rollout import DeployRollout
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.deploy.rollout import DeployRollout
+from flightmode.parts.app.deploy.rules import next_step
+from flightmode.parts.app.machines.connections import DeployMachines, SshLink
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
+from flightmode.parts.app.release.source.builder import ReleaseBuilder
+from flightmode.parts.app.release.source.install_scripts import get_locked_uv
+from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
 from flightmode.provision.release.package_lock import read_own_lock
 from hosts.commands import run
 from hosts.file_server import QuietHandler
 from hosts.image import CACHE, made_once
-from tests.unit.operations.app.projects import commit
-from tests.unit.operations.app.scratch import GID, NOBODY, UID, Scratch
-from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.machines.scratch import GID, NOBODY, UID, Scratch
+from tests.unit.parts.app.project.projects import commit
 
 AS_USER = f"setpriv --reuid={UID} --regid={GID} --clear-groups" if UID == NOBODY else ""
 SYSTEMD_RUN = f"""#!/bin/sh
@@ -154,9 +154,7 @@ class BuildBed:
         async with machines.hold_lock():
             rollout = DeployRollout(machines, None, packed.archive)  # type: ignore[arg-type]
             if problem := (await ReleaseBuilder(machines, ["ams"], packed.release).build(packed.archive)).get("ams"):
-                failure = deploy_rules.DeployFailure(
-                    kind=deploy_rules.DeployStepKind.BUILD, machine="ams", problem=problem
-                )
+                failure = next_step.DeployFailure(kind=next_step.DeployStepKind.BUILD, machine="ams", problem=problem)
                 error = rollout._build_error(failure, packed.release)
                 assert isinstance(error, BuildFailed)
                 raise error

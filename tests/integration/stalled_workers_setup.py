@@ -15,8 +15,8 @@ import redis
 from bench.harness.ports import free_port
 from flightmode.model.app import app_report
 from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
-from flightmode.parts.app.rules.stalled_worker import WorkerLook
 from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.rules.stalls import WorkerLook
 from flightmode.parts.app.workers.stall_guard import guard_workers
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking

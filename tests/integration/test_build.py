@@ -10,9 +10,9 @@ import pytest
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.parts.app.operations import deploy_scripts
-from flightmode.parts.app.operations.install_scripts import ask_for_wheels, get_locked_uv
-from flightmode.parts.app.operations.pack_git_commit import check_project, pack_release
+from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.release.source.install_scripts import ask_for_wheels, get_locked_uv
+from flightmode.parts.app.release.source.pack import check_project, pack_release
 from hosts.python_mirror import serve_pythons
 from tests.integration.build_bed import (
     AS_USER,
@@ -23,7 +23,7 @@ from tests.integration.build_bed import (
     open_bed,
     write_wheel,
 )
-from tests.unit.operations.app.projects import commit, git
+from tests.unit.parts.app.project.projects import commit, git
 from tests.unit.parts.app.project.samples import SAMPLES, STANDARD, read_sample
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -180,10 +180,10 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
     bed.commit({".python-version": ">=3.9,<3.12", "requirements.txt": "hats"})
     debian = await bed.build()
     assert bed.run_in(debian, "realpath .venv/bin/python").startswith("/usr/bin/")
-    assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert bed.run_in(needed, VERSION) == "3.12"
     (bed.machine.root / "current").unlink()
-    assert bed.machine.sh(deploy_scripts.prune_releases(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert not home.exists()
 
 

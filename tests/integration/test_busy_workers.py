@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.parts.app.rules.stalled_worker import StallHistory, WorkerLook, WorkerRestart
 from flightmode.parts.app.workers import stall_guard
 from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.rules.stalls import StallHistory, WorkerLook, WorkerRestart
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from flightmode.store import codec
 from tests.integration.stalled_workers_setup import CELERY, Machine, run_machine

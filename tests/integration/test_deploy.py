@@ -22,15 +22,15 @@ from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.model.app.releases import DeployResult
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.parts.app.operations.deploy import Deployer
-from flightmode.parts.app.operations.deploy_to_lagging_machines import catch_up_machines
-from flightmode.parts.app.operations.pack_git_commit import pack_release
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
+from flightmode.parts.app.deploy.over_ssh import Deployer
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
+from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.remote.port import RemoteHost
 from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, fetch_tool_wheels, place_uv, write_wheel
-from tests.unit.operations.app.projects import commit
-from tests.unit.operations.app.scratch import UID, Scratch
-from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY
+from tests.unit.parts.app.machines.scratch import UID, Scratch
+from tests.unit.parts.app.project.projects import commit
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]

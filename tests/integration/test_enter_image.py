@@ -17,9 +17,10 @@ import pytest
 
 from flightmode.model.app.app_paths import PROJECT_LINK
 from flightmode.model.app.image_release import ARCHITECTURES, ImageLayer, ImageRelease
-from flightmode.parts.app.images import enter_image, unpack_image
-from flightmode.parts.app.images.image_access import ENTER_PROGRAM
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.machines import enter_image
+from flightmode.parts.app.machines.image_access import ENTER_PROGRAM
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
+from flightmode.parts.app.release.image import unpack_image
 from flightmode.remote.system_python import module_source_argv
 from flightmode.store import codec
 from tests.images import BUSYBOX, Compression, Entry, Files, compress, list_busybox_files, symlink, write_tar

@@ -15,14 +15,14 @@ from bench.harness.ports import free_port
 from flightmode.daemon.cache_evictor import log_in_to_own_server
 from flightmode.model.app.app_environment_placeholders import fill_placeholders
 from flightmode.model.app.cache import APP, EVICTION, NODE, QUEUE_DATABASE
-from flightmode.parts.app.operations.init_options import build_app_tables
-from flightmode.parts.app.project.committed_files import ProjectFiles
-from flightmode.parts.app.project.detect.describe_project import describe_project
+from flightmode.parts.app.project.draft.describe_project import describe_project
+from flightmode.parts.app.project.init_options import build_app_tables
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.parts.cache.eviction import evict_keys
 from flightmode.parts.cache.provision.credentials import account_password
 from tests.integration.cache_server import CacheServer, run_cache_server
 from tests.integration.server_dirs import room
-from tests.unit.parts.app.project.describe.shapes import DJANGO
+from tests.unit.parts.app.project.draft.shapes import DJANGO
 
 pytestmark = pytest.mark.integration
 

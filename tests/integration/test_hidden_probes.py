@@ -15,8 +15,8 @@ from flightmode.config import parse_config
 from flightmode.operations.logs import local, sources
 from flightmode.operations.logs.sources import LogPeriod
 from tests.integration.server_dirs import room
-from tests.unit.operations.app.one_off_setup import TOML
 from tests.unit.operations.logs.probe_lines_setup import FORMATS, ORDINARY, format_line
+from tests.unit.parts.app.deploy.one_off_setup import TOML
 from tests.wait import until_blocking
 
 pytestmark = [pytest.mark.slow, pytest.mark.hosts]

@@ -20,17 +20,17 @@ from flightmode.errors import ImageBuildFailed, ImageUnavailable, ProjectUnfit
 from flightmode.model.app.image_release import LAYER_CHUNK_BYTES, ImageRelease
 from flightmode.model.app.releases import DeployResult
 from flightmode.operations.local.progress_events import ignore_progress
-from flightmode.parts.app.images.fetch_image import parse_reference
-from flightmode.parts.app.images.layer_cache import open_layer_cache
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE, CiAccess, render_ci_secret
-from flightmode.parts.app.operations.ordered_deploy import CiOrders, ClusterPacking
-from flightmode.parts.app.operations.pack_git_commit import PackedRelease, export_build_context
-from flightmode.parts.app.operations.pack_image import derive_platform, pack_built_image, pack_registry_image
-from flightmode.parts.app.operations.release_archive import read_image
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess, render_ci_secret
+from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, ClusterPacking
+from flightmode.parts.app.project.git_commit import export_build_context
+from flightmode.parts.app.release.archive import PackedRelease, read_image
+from flightmode.parts.app.release.image.fetch_image import parse_reference
+from flightmode.parts.app.release.image.layer_cache import open_layer_cache
+from flightmode.parts.app.release.image.pack import derive_platform, pack_built_image, pack_registry_image
 from tests.image_tools import PASSWORD, USER, Registry, isolate_podman, run_registry
 from tests.images import BUSYBOX, Compression, SampleImage, compress, write_tar
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

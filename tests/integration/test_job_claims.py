@@ -14,7 +14,7 @@ import pytest
 from flightmode.errors import ServerRefusedConnection
 from flightmode.model.app.jobs import DATABASE, KEPT_RUNS, DueJobRun, JobRunnerSettings, JobRunState, ScheduledJob
 from flightmode.model.drills.drill_database_name import DATABASE as DRILLS
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.app.workers.lease_table import WorkerLeases
 from flightmode.parts.drills.postgres import probe_writes_table
 from flightmode.parts.jobs.postgres.claims import JobsDatabase, PostgresJobClaims

@@ -21,7 +21,7 @@ from flightmode.model.monitoring.history_record import (
 )
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.operations.release_change import report_deploy_events
+from flightmode.parts.app.deploy.release_change import report_deploy_events
 from flightmode.store import codec
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.wait import until

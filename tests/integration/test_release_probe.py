@@ -17,11 +17,11 @@ import psycopg
 import pytest
 
 from bench.harness.ports import free_port
-from flightmode.parts.app.operations.check_release import parse_facts
-from flightmode.parts.app.operations.deploy_scripts import pack_probe
-from flightmode.parts.app.operations.release_archive import IMAGE_FILE
-from flightmode.parts.app.release_probe.facts import ReleaseProbeRequest
-from flightmode.parts.app.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.release.archive import IMAGE_FILE
+from flightmode.parts.app.release.check.check_release import parse_facts
+from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.release.check.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.release.check.steps import pack_probe
 from tests.integration.adopt_setup import run
 from tests.integration.server_dirs import room
 

@@ -11,7 +11,7 @@ import pytest
 
 from bench.harness.ports import free_port
 from flightmode.model.app.cache import QUEUE
-from flightmode.parts.app.rules.stalled_worker import Activity
+from flightmode.parts.app.workers.rules.stalls import Activity
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from tests.integration.stalled_workers_setup import CELERY, RQ, Machine, kill_group, run_machine
 from tests.wait import WAIT_S, until_blocking

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.model.app.worker_lease import LEASE_S, LeaseMemory, LeaseRow
-from flightmode.parts.app.rules import worker_lease
-from flightmode.parts.app.rules.worker_lease import record_claim, record_lease_row
+from flightmode.parts.app.workers.rules import lease
+from flightmode.parts.app.workers.rules.lease import record_claim, record_lease_row
 from simulator.leases.stories import STORIES, Story, fail_over_and_move, inject_faults, play_story, restore_old_row
 
 
@@ -45,5 +45,5 @@ def trust_the_claim(memory: LeaseMemory, token: str, sent_s: float) -> LeaseMemo
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, story: Story, said: str) -> None:
-    monkeypatch.setattr(worker_lease, name, bug)
+    monkeypatch.setattr(lease, name, bug)
     assert any(said in text for seed in range(300) for text in play_story(story, seed))

@@ -36,10 +36,10 @@ from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.model.wal.timeline import StoredTimeline
 from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
 from flightmode.model.web.floating_address import FloatingRecord
-from flightmode.parts.app.operations.ordered_deploy import UnseenRollback
-from flightmode.parts.app.operations.trusted_release_digests import KnownDigests
-from flightmode.parts.app.project.build_plan import BuildPlan
-from flightmode.parts.app.rules.stalled_worker import StallHistory
+from flightmode.parts.app.deploy.orders.ordered_deploy import UnseenRollback
+from flightmode.parts.app.machines.trusted_digests import KnownDigests
+from flightmode.parts.app.project.rules.build_plan import BuildPlan
+from flightmode.parts.app.workers.rules.stalls import StallHistory
 from flightmode.steward.duty_claims import DutyClaim
 from flightmode.store.alert_requests import Acknowledgement, OwnerFlight, ReachTest
 

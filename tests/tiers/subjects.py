@@ -53,7 +53,7 @@ SUBJECTS: Mapping[str, str] = {
     "proxy": "proxy_* origins* full_pools_on_a_cluster faulty_library_on_a_cluster",
     "queries": "queries* index_fixes",
     "recovery": "damaged_* drop_commits forgetful_disk last_wal rejoin replaced_dirs skipped_timelines wal_end",
-    "releases": "release* operations/app/test_conduct*",
+    "releases": "release* app/deploy/test_conduct*",
     "remote": "",
     "restore": "restore restore_* all_is_lost bad_night same_answers superuser_tables table_objects",
     "security": "credentials/ certificates_over principals strangers",

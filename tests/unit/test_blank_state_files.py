@@ -10,7 +10,7 @@ from flightmode.backups.pgbackrest.ancestry import read_ancestry
 from flightmode.daemon.agent import machine_id
 from flightmode.errors import FlightmodeError
 from flightmode.model.backups.stanza import UPGRADES
-from flightmode.parts.app.operations.static_store import collect_releases
+from flightmode.parts.app.release.static.static_store import collect_releases
 from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
 from flightmode.parts.staging.steward.copy_lifetime_duty import StagingRecordFile
 from flightmode.pki import read_secret, write_private

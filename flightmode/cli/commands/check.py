@@ -69,8 +69,8 @@ def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[Fin
     if path is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.parts.app.provision.environment import read_app_secrets
-    from flightmode.parts.app.provision.staging_environment import read_staging_secrets
+    from flightmode.parts.app.deploy.staging.staging_environment import read_staging_secrets
+    from flightmode.parts.app.machines.provision.environment import read_app_secrets
 
     try:
         found = (read_staging_secrets if of_staging else read_app_secrets)(cluster_dir.config, home)
@@ -86,7 +86,7 @@ def _check_project(cluster_dir: ClusterDir) -> list[Finding]:
     if project is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.parts.app.operations.project_check import check_app
+    from flightmode.parts.app.release.check.check_project import check_app
 
     try:
         warnings = [advise(each) for each in check_app(cluster_dir.config, home)]

@@ -10,8 +10,8 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.output import err, out, print_json
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.operations.rollout.network_access import NETWORK
-from flightmode.parts.app.operations.ci_admission import add_ci_secret, is_from_earlier_authority, remove_ci_secret
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE
+from flightmode.parts.app.deploy.ci.admission import add_ci_secret, is_from_earlier_authority, remove_ci_secret
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
 from flightmode.pki.ci_certificate_allowlist import read_unrevoked_ci_certificates
 
 ci = typer.Typer(name="ci", help="Manage the secrets that let CI deploy.", no_args_is_help=True)

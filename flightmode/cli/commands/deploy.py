@@ -22,19 +22,21 @@ from flightmode.model.web.staging_site import LOGIN
 from flightmode.operations.checks.flight_guard import refuse_known_flight, require_no_flight
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.parts.app.images.fetch_image import ImageReference, parse_reference
-from flightmode.parts.app.images.layer_cache import open_layer_cache
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE
-from flightmode.parts.app.operations.deploy import Deployer
-from flightmode.parts.app.operations.ordered_deploy import CiOrders, OwnerOrders
-from flightmode.parts.app.operations.pack_git_commit import PackedRelease, pack_release, refuse_other_checkout
-from flightmode.parts.app.operations.pack_image import (
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
+from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
+from flightmode.parts.app.deploy.over_ssh import Deployer
+from flightmode.parts.app.deploy.staging.staging_deploy import StagingDeploy
+from flightmode.parts.app.project.git_commit import refuse_other_checkout
+from flightmode.parts.app.release.archive import PackedRelease
+from flightmode.parts.app.release.image.fetch_image import ImageReference, parse_reference
+from flightmode.parts.app.release.image.layer_cache import open_layer_cache
+from flightmode.parts.app.release.image.pack import (
     derive_platform,
     pack_built_image,
     pack_registry_image,
     refuse_without_image,
 )
-from flightmode.parts.app.operations.staging_deploy import StagingDeploy
+from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.shell_template import sh
 
 Without = Annotated[

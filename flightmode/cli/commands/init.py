@@ -13,7 +13,7 @@ from flightmode.model.hosts.api_and_ssh_address import SSH_PORT, SSH_USER
 from flightmode.operations.backups.init_options import BackupOptions, build_backup_table, list_missing_key_files
 from flightmode.operations.init import ADVISED_POSTGRES, build_node_settings, create_cluster_dir, reissue_certificates
 from flightmode.operations.local.keyless_copy import refuse_keyless_copy
-from flightmode.parts.app.operations.init_options import SiteOptions, describe_site
+from flightmode.parts.app.project.init_options import SiteOptions, describe_site
 
 App = Annotated[
     Path | None,

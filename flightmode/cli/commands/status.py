@@ -25,7 +25,7 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.config_file import require_node
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, QuickConfig
 from flightmode.operations.status import fetch_full_status
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
 
 _EVERY_S = 0.5
 

@@ -28,7 +28,7 @@ from flightmode.operations.upgrade_release_or_os import (
     read_all_releases,
     upgrade_and_verify,
 )
-from flightmode.parts.app.operations.unexpanded_secrets import warn_of_changing_secrets
+from flightmode.parts.app.deploy.provision.unexpanded_secrets import warn_of_changing_secrets
 from flightmode.provision.apt_upgrade import OutdatedSoftware
 
 Postgres = Annotated[

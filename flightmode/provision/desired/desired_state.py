@@ -166,7 +166,7 @@ class DesiredHost:
     cache_ports: Mapping[int, str] = field(default_factory=dict)
     """The cache's ports on this host, each with its unit.  Empty without any part of the cache."""
     app_files: tuple[DesiredFile, ...] = ()
-    """The application's environment and units.  `parts/app/provision/plan.py` says when they may change."""
+    """The application's environment and units.  `parts/app/deploy/provision/plan.py` says when they may change."""
     proxy_user: str = OWN_USER
     proxy_writes: str = ""
     """A directory that the proxy needs, and that its sandbox closes unless its unit opens it."""

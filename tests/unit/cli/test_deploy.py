@@ -16,14 +16,14 @@ from flightmode.errors import NodeUnreachable, RequestWrong
 from flightmode.model.app.releases import DeployResult
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import NodeResponse
-from flightmode.parts.app.operations import ordered_deploy
-from flightmode.parts.app.operations.ci_secret import SECRET_VARIABLE, CiAccess, render_ci_secret
-from flightmode.parts.app.operations.deploy import Deployer
-from flightmode.parts.app.operations.ordered_deploy import CiOrders, ClusterPacking
-from flightmode.parts.app.operations.pack_git_commit import PackedRelease
+from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess, render_ci_secret
+from flightmode.parts.app.deploy.orders import ordered_deploy
+from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, ClusterPacking
+from flightmode.parts.app.deploy.over_ssh import Deployer
+from flightmode.parts.app.release.archive import PackedRelease
 from tests.unit.commands import flightmode
 from tests.unit.config.text.entry_edit_setup import TEXT
-from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, Site
 
 
 @pytest.fixture(autouse=True)

@@ -9,13 +9,13 @@ import tomlkit
 from flightmode.cli.commands import provision
 from flightmode.config import parse_config
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.provision.environment import build_app_environment
+from flightmode.parts.app.machines.provision.environment import build_app_environment
 from flightmode.pki import write_private
 from flightmode.provision.credentials.read_config_referenced_files import read_named_files
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.projects import commit
-from tests.unit.parts.app.project.describe.shapes import DJANGO, FLASK
+from tests.unit.parts.app.project.draft.shapes import DJANGO, FLASK
+from tests.unit.parts.app.project.projects import commit
 
 NODES = ("--database=a=203.0.113.1", "--database=b=203.0.113.2", "--witness=w=203.0.113.3")
 TOML = Path("cluster/flightmode.toml")

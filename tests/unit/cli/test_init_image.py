@@ -8,10 +8,10 @@ import pytest
 from flightmode.config import Config
 from flightmode.config.app import Application
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.operations.pack_git_commit import describe_left_out, pack_release
+from flightmode.parts.app.release.source.pack import describe_left_out, pack_release
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.projects import commit
-from tests.unit.parts.app.project.describe.shapes import DJANGO
+from tests.unit.parts.app.project.draft.shapes import DJANGO
+from tests.unit.parts.app.project.projects import commit
 from tests.unit.parts.app.project.samples import make_project
 
 Capture = pytest.CaptureFixture[str]

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.operations.pack_git_commit import pack_release
+from flightmode.parts.app.release.source.pack import pack_release
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.projects import commit
-from tests.unit.parts.app.project.describe.shapes import FLASK
+from tests.unit.parts.app.project.draft.shapes import FLASK
+from tests.unit.parts.app.project.projects import commit
 
 DOCKERFILE = 'FROM python:3.13\nWORKDIR /app\nCOPY . .\nEXPOSE 8000\nCMD ["gunicorn", "hats:app"]\n'
 WORKER = "services:\n  mail:\n    command: celery -A hats worker\n"

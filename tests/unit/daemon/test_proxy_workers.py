@@ -12,11 +12,11 @@ from flightmode.daemon.proxy_process.app_worker_monitor import LocalWorkers
 from flightmode.errors import ConfigError
 from flightmode.model.app import app_paths
 from flightmode.model.app.worker_lease import STOP_S, WATCHDOG_S
-from flightmode.parts.app.project.detect.procfile import ProjectDescription, add_worker
-from flightmode.parts.app.provision.units import render_app_units
+from flightmode.parts.app.machines.provision.units import render_app_units
+from flightmode.parts.app.project.draft.procfile import ProjectDescription, add_worker
 from flightmode.proxy.traffic_reporter import TrafficReporter
 from tests.unit.daemon.duty_wiring_setup import duties
-from tests.unit.machine.application_setup import APP, FakeRoot
+from tests.unit.parts.app.workers.application_setup import APP, FakeRoot
 from tests.unit.provision.plan_setup import TEXT
 
 

@@ -16,7 +16,7 @@ from flightmode.model.cluster.cluster_state import ClusterState
 from flightmode.model.monitoring.resource_limits import LimitGauge, LimitKind, LimitMeasurements, LimitsReport
 from flightmode.model.monitoring.status import FullStatus, StatusProcess
 from flightmode.operations.checks.not_green_reasons import describe_unexplained_processes
-from flightmode.parts.app.rules.worker_findings import check_workers
+from flightmode.parts.app.workers.rules.findings import check_workers
 from flightmode.parts.dashboard.api.live_view import DashboardFacts, ViewerRights, render_parts
 from flightmode.parts.entry.state.rules.site_facts import DEAD_S, SiteFacts
 from tests.unit.alerts.rules.watch import ALONE, Watch

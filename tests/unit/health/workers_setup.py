@@ -11,7 +11,7 @@ from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
 from flightmode.model.app.releases import ReleasesRecord
 from flightmode.model.monitoring.status import Status
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
-from flightmode.parts.app.api.status import build_app_status
+from flightmode.parts.app.deploy.api.status import build_app_status
 from flightmode.proxy.traffic_report_encoding import encode_report
 from tests.unit.config.parsing_setup import GOOD
 from tests.unit.views import WALL_S, view

@@ -8,11 +8,11 @@ import pytest
 
 from flightmode.operations.alert_recipients import _certificate_path
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.operations.pack_git_commit import pack_release
+from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.pki import write_private
 from flightmode.provision.host_file_bundle import load_host_bundle
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.projects import commit
+from tests.unit.parts.app.project.projects import commit
 
 PARTS = """
 [provision.apps.web]

@@ -5,7 +5,7 @@ from dataclasses import replace
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths
 from flightmode.model.hosts.optional_part_host_facts import AppFacts
-from flightmode.parts.app.provision.plan import list_app_units
+from flightmode.parts.app.deploy.provision.plan import list_app_units
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import HostFacts

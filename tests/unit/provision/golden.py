@@ -13,7 +13,7 @@ from flightmode.config import Config, parse_config
 from flightmode.config.schema import NodeSettings
 from flightmode.config.text.edit import replace_node
 from flightmode.model.cluster.member import NodeKind
-from flightmode.parts.app.provision.removal import plan_app_removal
+from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.provision.desired.desired_state import ETC, DesiredFile, DesiredHost, HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host

@@ -13,7 +13,7 @@ from flightmode.errors import AppSecretsWrong, FileUnsafe
 from flightmode.model.app import app_paths
 from flightmode.model.app.database_url import strip_sqlalchemy_driver
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.provision.environment import (
+from flightmode.parts.app.machines.provision.environment import (
     build_app_environment,
     read_app_secrets,
     recover_secrets_file,

@@ -10,9 +10,10 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
-from flightmode.parts.app.provision import facts as app_facts
-from flightmode.parts.app.provision import unit_change_commands, worker_commands
-from flightmode.parts.app.provision.units import RUN_SCRIPT, render_sandbox
+from flightmode.parts.app.deploy.provision import facts as app_facts
+from flightmode.parts.app.deploy.provision import unit_change_commands
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, render_sandbox
+from flightmode.parts.app.workers import steps
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.provision import facts_with_parts
 from flightmode.provision.desired.desired_state import PROXY, UNITS
@@ -105,7 +106,7 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
 
     def run(script: str) -> str:
         # That program needs systemd itself.
-        moved = script.replace(worker_commands._render_call("pause"), "systemctl let-finish")
+        moved = script.replace(steps._render_call("pause"), "systemctl let-finish")
         for directory in ("/etc/", "/opt/", "/run/"):
             moved = moved.replace(directory, f"{tmp_path}{directory}")
         told = f'systemctl() {{ echo "$*" >> {tmp_path}/calls; [ $1 != is-active ] || echo active; }}'

@@ -16,7 +16,7 @@ from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHold
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
-from flightmode.parts.app.provision.environment import (
+from flightmode.parts.app.machines.provision.environment import (
     build_app_environment,
     recover_secrets_file,
     render_environment_file,

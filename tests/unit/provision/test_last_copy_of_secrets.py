@@ -8,8 +8,8 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths
-from flightmode.parts.app.provision.environment import render_environment_file
-from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
+from flightmode.parts.app.deploy.provision.facts import SCRIPT, parse_app_facts
+from flightmode.parts.app.machines.provision.environment import render_environment_file
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.plan import plan_host_steps
 from tests.unit.provision.app_plan_setup import PLAIN, has

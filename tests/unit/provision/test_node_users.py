@@ -19,8 +19,8 @@ from flightmode.errors import BundleMissing
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
-from flightmode.parts.app.provision.firewall import render_guard_script
-from flightmode.parts.app.provision.units import SLICE
+from flightmode.parts.app.machines.provision.firewall import render_guard_script
+from flightmode.parts.app.machines.provision.units import SLICE
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.provision.checks.host_prerequisite_checks import refuse_shared_proxy
 from flightmode.provision.desired.desired_state import AGENT, PROXY, STAND_IN, STEWARD, UNITS, WAL_SENDER, DesiredHost

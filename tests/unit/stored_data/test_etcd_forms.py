@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.parts.app.store.records import ReleaseRecords
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.pki.signing_keys import read_order_keys
 from flightmode.store import keys
 from flightmode.store.port import Put

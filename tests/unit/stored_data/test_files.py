@@ -12,8 +12,8 @@ from cryptography import x509
 
 from flightmode.model.app.deploy_record import DeployDrain, DeployRecord
 from flightmode.model.cluster.etcd_start import EtcdData
-from flightmode.parts.app.operations.record_copies import RecordCopy, choose_record, load_copy
-from flightmode.parts.app.operations.release_archive import list_paths, read_image, read_plan
+from flightmode.parts.app.machines.record_copies import RecordCopy, choose_record, load_copy
+from flightmode.parts.app.release.archive import list_paths, read_image, read_plan
 from flightmode.parts.history.recorder.reader import RecordReader
 from flightmode.parts.history.recorder.writer import RecordBatch, RecordWriter
 from flightmode.pki.revocation import revoke_node_certificates, update_revocation_list

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.operations.credentials.hooks import CredentialHooks
-from flightmode.parts.app.provision.environment import recover_secrets_file
+from flightmode.parts.app.machines.provision.environment import recover_secrets_file
 from flightmode.pki.private_files import make_private_directory, write_private
 
 

@@ -1,9 +1,13 @@
 """The checks of the application."""
 
 from flightmode.health.facts import CheckStage, HealthHooks
-from flightmode.parts.app.rules.bad_release_findings import check_last_trial, check_previous_release, check_release_harm
-from flightmode.parts.app.rules.catch_up import check_catch_up
-from flightmode.parts.app.rules.worker_findings import check_local_files, check_web_restarts, check_workers
+from flightmode.parts.app.deploy.rules.bad_release_findings import (
+    check_last_trial,
+    check_previous_release,
+    check_release_harm,
+)
+from flightmode.parts.app.deploy.rules.catch_up import check_catch_up
+from flightmode.parts.app.workers.rules.findings import check_local_files, check_web_restarts, check_workers
 
 HOOKS = HealthHooks(
     {

@@ -2,14 +2,14 @@
 
 from dataclasses import replace
 
-from flightmode.parts.app.provision import plan, removal
-from flightmode.parts.app.provision.desired_state import add_app, add_environment
-from flightmode.parts.app.provision.facts import SCRIPT, parse_app_facts
-from flightmode.parts.app.provision.firewall import add_app_firewall, guard_host_ports
-from flightmode.parts.app.provision.last_copy_of_secrets import list_secret_obstacles
-from flightmode.parts.app.provision.runner_units import add_release_runner, add_runner_credentials
-from flightmode.parts.app.provision.staging_site_state import add_staging_site
-from flightmode.parts.app.provision.worker_monitoring import add_worker_watch
+from flightmode.parts.app.deploy.provision import plan, removal
+from flightmode.parts.app.deploy.provision.facts import SCRIPT, parse_app_facts
+from flightmode.parts.app.deploy.staging.staging_site_state import add_staging_site
+from flightmode.parts.app.machines.provision.desired_state import add_app, add_environment
+from flightmode.parts.app.machines.provision.firewall import add_app_firewall, guard_host_ports
+from flightmode.parts.app.machines.provision.last_copy_of_secrets import list_secret_obstacles
+from flightmode.parts.app.machines.provision.runner_units import add_release_runner, add_runner_credentials
+from flightmode.parts.app.workers.provision.monitoring import add_worker_watch
 from flightmode.provision.hooks import HostHooks, StateStage, UninstallStage
 
 HOOKS = HostHooks(

@@ -6,8 +6,8 @@ from flightmode.model.app.releases import PATH, ReleasesOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.choose_best_status import fetch_or_none
 from flightmode.operations.hooks import ReportHooks
-from flightmode.parts.app.rules.bad_release_findings import advise_on_watch
-from flightmode.parts.app.rules.release_comparison import is_rollback_automatic
+from flightmode.parts.app.deploy.rules.bad_release_findings import advise_on_watch
+from flightmode.parts.app.deploy.rules.release_comparison import is_rollback_automatic
 from flightmode.store import codec
 
 

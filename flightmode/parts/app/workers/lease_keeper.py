@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
-from flightmode.parts.app.rules import worker_lease
+from flightmode.parts.app.workers.rules import lease
 
 
 class LeaseTable(Protocol):
@@ -56,20 +56,20 @@ class LeaseKeeper:
         """
         memory = await self._file.load_memory() or LeaseMemory(self._now_s())
         try:
-            if not worker_lease.has_token(memory, self._now_s()):
+            if not lease.has_token(memory, self._now_s()):
                 row = await self._table.read_row(self._worker)
-                memory = worker_lease.record_lease_row(memory, row, self._now_s())
-                if can_run and worker_lease.may_claim(memory, self._now_s()):
-                    memory = worker_lease.record_claim(memory, self._make_token(), self._now_s())
+                memory = lease.record_lease_row(memory, row, self._now_s())
+                if can_run and lease.may_claim(memory, self._now_s()):
+                    memory = lease.record_claim(memory, self._make_token(), self._now_s())
                     # A machine that can't write the deadline must not take the lease.
                     await self._save_memory(memory)
                     await self._table.claim_row(self._worker, row, memory.token, self._machine)
             sent_s = self._now_s()
-            if can_run and worker_lease.has_token(memory, sent_s):
+            if can_run and lease.has_token(memory, sent_s):
                 is_ours = await self._table.renew_row(self._worker, memory.token)
-                memory = worker_lease.record_renewal(memory, sent_s, is_ours=is_ours)
+                memory = lease.record_renewal(memory, sent_s, is_ours=is_ours)
         finally:
             await self._save_memory(memory)
 
     async def _save_memory(self, memory: LeaseMemory) -> None:
-        await self._file.save_memory(memory, worker_lease.find_holder(memory, self._now_s()))
+        await self._file.save_memory(memory, lease.find_holder(memory, self._now_s()))

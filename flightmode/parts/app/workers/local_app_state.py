@@ -14,8 +14,8 @@ from typing import Final
 
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_report import AppReport, LocalFiles, StallState
-from flightmode.parts.app.rules.hung_web_server import TOLD_S
-from flightmode.parts.app.rules.worker_crashes import WorkerFacts, assess_worker, parse_exits
+from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
+from flightmode.parts.app.workers.rules.hung_web_server import TOLD_S
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 

@@ -13,9 +13,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.app import cache
-from flightmode.parts.app.release_probe.facts import QueueFact
-from flightmode.parts.app.rules.stalled_worker import Activity, WorkerLook
-from flightmode.parts.app.rules.worker_queues import list_heard_queues
+from flightmode.parts.app.workers.rules.queues import list_heard_queues
+from flightmode.parts.app.workers.rules.stalls import Activity, WorkerLook
 from flightmode.parts.app.workers.worker_processes import WorkerProgram
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
@@ -94,8 +93,7 @@ def _is_pool_full(program: WorkerProgram) -> bool:
 
 def _list_queues(program: WorkerProgram, defaults: Iterable[str] = ()) -> list[str]:
     """Return the queues that the command names, or else those of `defaults` that it does not exclude."""
-    queue = QueueFact(program.library, program.command, is_used=True, default_names=sorted(defaults))
-    return list_heard_queues(queue, program.command) or []
+    return list_heard_queues(program.library, program.command, sorted(defaults)) or []
 
 
 class _Survey:

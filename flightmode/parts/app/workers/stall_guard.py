@@ -14,8 +14,8 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from flightmode.model.app import app_report
-from flightmode.parts.app.rules.stalled_worker import Remedy, StallHistory, WorkerLook, decide_remedy, describe_stall
 from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.rules.stalls import Remedy, StallHistory, WorkerLook, decide_remedy, describe_stall
 from flightmode.parts.app.workers.worker_processes import WorkerProgram, find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
 from flightmode.path_exists import path_exists

@@ -14,8 +14,8 @@ from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import health_check_path, site_of
 from flightmode.machine.live_app_settings import AppSettingsFollower
 from flightmode.model.web.entry import mark_as_probe
-from flightmode.parts.app.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 from flightmode.parts.app.workers.local_app_state import AppWatcher
+from flightmode.parts.app.workers.rules.hung_web_server import WebProbe, WebSilence, extend_silence, is_restart_due
 
 _log = structlog.get_logger("proxy.web")
 

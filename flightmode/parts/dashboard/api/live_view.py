@@ -23,7 +23,7 @@ from flightmode.model.app.releases import ReleasesRecord
 from flightmode.model.monitoring.first_aid import Remedy
 from flightmode.model.monitoring.status import Status
 from flightmode.model.text.time_units import DAY_S
-from flightmode.parts.app.store.records import ReleaseRecords
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.dashboard.api import diagram_layout
 from flightmode.parts.dashboard.api.cached_source import CachedSource
 from flightmode.parts.dashboard.api.diagram_machines import collect_machines

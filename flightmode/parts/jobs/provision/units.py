@@ -11,8 +11,8 @@ from flightmode.model.app import app_paths
 from flightmode.model.app.app_paths import JOB_SETTINGS
 from flightmode.model.app.jobs import GRACE_S, JobRunnerSettings
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASE_PYTHON
-from flightmode.parts.app.provision.temporary_files import render_disk_tmp
-from flightmode.parts.app.provision.units import render_sandbox
+from flightmode.parts.app.machines.provision.temporary_files import render_disk_tmp
+from flightmode.parts.app.machines.provision.units import render_sandbox
 from flightmode.provision.desired.desired_state import (
     PROXY,
     UNITS,

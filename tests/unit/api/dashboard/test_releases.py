@@ -17,7 +17,7 @@ from flightmode.model.app.releases import (
     ReleaseOrder,
     ReleasesRecord,
 )
-from flightmode.parts.app.store.records import ReleaseRecords
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from tests.unit.api.dashboard.node import DEPUTY, ESCAPED, MARKUP, Node
 from tests.unit.views import WALL_S
 

@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.config.derived.app_threads import read_declared_threads
-from flightmode.parts.app.project.detect.django import build_asgi_command, build_wsgi_command
+from flightmode.parts.app.project.draft.django import build_asgi_command, build_wsgi_command
 
 
 @pytest.mark.parametrize(

@@ -21,8 +21,8 @@ from flightmode.operations.logs.sources import LogPeriod, find_source
 from flightmode.remote import ssh_pool
 from tests.integration.ssh_server import ssh_server
 from tests.unit.commands import Ran, flightmode
-from tests.unit.operations.app.one_off_setup import STAGING_TABLES
 from tests.unit.operations.logs.machines_setup import TOML
+from tests.unit.parts.app.deploy.one_off_setup import STAGING_TABLES
 from tests.wait import until
 
 Capsys = pytest.CaptureFixture[str]

@@ -8,8 +8,8 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.web.entry import mark_as_probe
 from flightmode.operations.logs.probe_lines import build_shown_pattern
-from tests.unit.operations.app.one_off_setup import TOML
 from tests.unit.operations.logs.probe_lines_setup import FORMATS, MARKED, ORDINARY, format_line
+from tests.unit.parts.app.deploy.one_off_setup import TOML
 
 
 def is_shown(line: str, setting: str = ORDINARY) -> bool:

@@ -21,12 +21,13 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.images.image_access import render_removal
-from flightmode.parts.app.operations import apply_app_settings
-from flightmode.parts.app.operations.apply_app_settings import AppUpdate
-from flightmode.parts.app.operations.restart import Act
-from flightmode.parts.app.provision import firewall, runner_units, unit_change_commands, worker_monitoring
-from flightmode.parts.app.provision.temporary_files import render_tmp_removal
+from flightmode.parts.app.deploy.provision import apply_app_settings, unit_change_commands
+from flightmode.parts.app.deploy.provision.apply_app_settings import AppUpdate
+from flightmode.parts.app.deploy.restart import Act
+from flightmode.parts.app.machines.image_access import render_removal
+from flightmode.parts.app.machines.provision import firewall, runner_units
+from flightmode.parts.app.machines.provision.temporary_files import render_tmp_removal
+from flightmode.parts.app.workers.provision import monitoring
 from flightmode.parts.entry.provision import remove_entries
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -48,7 +49,7 @@ NAMES = {
     unit_change_commands.END: "end",
     runner_units.REMOVAL
     + unit_change_commands.STOP_ALL
-    + worker_monitoring.REMOVAL
+    + monitoring.REMOVAL
     + firewall.REMOVAL
     + render_removal(PRODUCTION)
     + render_tmp_removal(PRODUCTION): "stop",
@@ -267,7 +268,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
     monkeypatch.setattr(provision, "_plan_with_os_updates", updated)
     monkeypatch.setattr(provision, "require_no_flight", nobody_flies)
     monkeypatch.setattr("flightmode.parts.app.hooks.rollout.connect_to_nodes", lambda _: store())
-    monkeypatch.setattr("flightmode.parts.app.operations.deploy_drains.fetch_overview", hurry)
+    monkeypatch.setattr("flightmode.parts.app.deploy.drains.fetch_overview", hurry)
     for name in WAITS:
         monkeypatch.setattr(provision, name, returning(0))
     monkeypatch.setattr(provision, "wait_until_healthy", returning(StatusAnswer("ams", Status(), {})))

@@ -35,7 +35,7 @@ from flightmode.provision.plan import plan_host_steps
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import HostPlan
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.operations.app.two_machines import WITH_ENTRY
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
 from tests.unit.provision.app_plan_setup import WITH_MAIL, has
 from tests.unit.provision.plan_setup import BUNDLE, NOW_S, RELEASE, done
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import NamedTuple
 
-from flightmode.parts.app.project.committed_files import ProjectFiles
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 
 RECORDED = Path(__file__).parent / "recorded"
 INDEX = "http://127.0.0.1:45457"

@@ -3,10 +3,10 @@
 import pytest
 
 from flightmode.errors import LockStale, ProjectUnfit, PythonUnfit
-from flightmode.parts.app.project.build_plan import PackageInstaller, plan_build
-from flightmode.parts.app.project.choose_dependency_file import list_packages
-from flightmode.parts.app.project.committed_files import ProjectFiles
-from flightmode.parts.app.project.python_version import choose_python
+from flightmode.parts.app.project.rules.build_plan import PackageInstaller, plan_build
+from flightmode.parts.app.project.rules.choose_dependency_file import list_packages
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from flightmode.parts.app.project.rules.python_version import choose_python
 from tests.unit.parts.app.project.samples import SAMPLES, STANDARD, make_project, read_sample
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.parts.app.project.build_failures import explain_build, explain_migration
+from flightmode.parts.app.project.rules.build_failures import explain_build, explain_migration
 from tests.unit.parts.app.project.failures_setup import TOO_OLD
 
 TRACEBACK = 'Traceback (most recent call last):\n  File "{}", line 1, in run\n    go()\n'

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.parts.app.project.choose_dependency_file import list_packages
+from flightmode.parts.app.project.rules.choose_dependency_file import list_packages
 from tests.unit.parts.app.project.samples import make_project
 
 

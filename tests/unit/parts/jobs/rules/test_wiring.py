@@ -30,7 +30,7 @@ from flightmode.model.app.jobs import (
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
 from flightmode.operations.local.node_addresses import QuickConfig
 from flightmode.operations.status import fetch_full_status
-from flightmode.parts.app.provision.firewall import GUARD
+from flightmode.parts.app.machines.provision.firewall import GUARD
 from flightmode.parts.jobs.hooks.steward import JobAlertSource
 from flightmode.parts.jobs.provision import units
 from flightmode.parts.jobs.rules.findings import list_job_findings

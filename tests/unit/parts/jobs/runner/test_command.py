@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.daemon.jobs import wait_for_file_change
 from flightmode.model.app.jobs import OUTPUT_BYTES, DueJobRun, JobRunnerSettings, ScheduledJob
-from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.jobs.runner.command import JobShellCommand, start_job_command
 from tests.wait import until
 

@@ -1,0 +1,1 @@
+"""The secret with which CI deploys."""

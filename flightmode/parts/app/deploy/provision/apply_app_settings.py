@@ -1,0 +1,187 @@
+"""Brings the application in line with [app], after the other steps of all hosts."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from os.path import basename
+
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.errors import (
+    AppChangeFailed,
+    DeployUnfinished,
+    FlightmodeError,
+    ReleaseUnhealthy,
+    StepFailed,
+)
+from flightmode.model.app.app_paths import WEB_UNIT
+from flightmode.operations.clients.ssh import connect_to_hosts
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
+from flightmode.parts.app.deploy.provision import unit_change_commands
+from flightmode.parts.app.deploy.provision.check_settings import check_new_settings
+from flightmode.parts.app.deploy.provision.removal import plan_app_removal
+from flightmode.parts.app.deploy.provision.unexpanded_secrets import warn_of_changing_secrets
+from flightmode.parts.app.deploy.provision.unit_change_commands import BEFORE, NEXT
+from flightmode.parts.app.deploy.restart import restart_drained
+from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines.connections import run_on_each
+from flightmode.provision.apply import run_plans
+from flightmode.provision.desired.desired_state import DesiredHost
+from flightmode.provision.plan import HostPlan, ProvisionStep
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.step import AppWork
+from flightmode.shell_template import sh
+
+_RESTART = ProvisionStep("restart the application", unit_change_commands.RESTART, lasts=True, writes=False)
+_END = ProvisionStep("forget the application's previous settings", unit_change_commands.END)
+
+
+@dataclass(slots=True)
+class AppUpdate:
+    """The work that some hosts' plans have left.  Every method may be repeated."""
+
+    cluster_dir: ClusterDir
+    planned: Sequence[tuple[DesiredHost, HostPlan]]
+    report: Report
+    lost: Collection[str] = ()
+    caught_up: list[str] = field(default_factory=list)
+    despite_findings: bool = False
+
+    async def update_machines(self) -> int:
+        """Restart changed machines one by one, and give new ones the release.
+
+        Returns how many machines it has changed.
+        Raises ReleaseMisconfigured, AppChangeFailed, and like `catch_up_machines`.
+        """
+        changed = await self._sort_failing_first(self._list_hosts_needing(AppWork.RESTART))
+        await warn_of_changing_secrets(self.cluster_dir, changed, self.report)
+        if not self.despite_findings:
+            await check_new_settings(self.cluster_dir, changed, report=self.report, lost=self.lost)
+        if changed and self._list_hosts_needing(AppWork.RELEASE):
+            # The new machine can then serve while the old one restarts.
+            await self._catch_up_machines()
+        for at, host in enumerate(changed):
+            await self._apply_settings(host, spared=[each.name for each in changed[at + 1 :]])
+        await self._catch_up_machines()
+        return len({*self.caught_up, *(each.name for each in changed)})
+
+    async def update_replacement_node(self) -> int:
+        """Like `update_machines`, during a node's replacement, which no edit or bad build may hold up."""
+        later = f"Afterwards, run: {self._format_command('provision')}"
+        if self._list_hosts_needing(AppWork.RESTART):
+            self.report(Caution(f"The application keeps its previous settings for now.\n{later}"))
+        try:
+            await self._catch_up_machines()
+        except FlightmodeError as failure:
+            self.report(Caution(f"A machine lacks your application: {failure.message}\n{later}"))
+        return len(self.caught_up)
+
+    async def remove_from_old_machines(self, *, keep: Collection[str]) -> int:
+        """Remove the application from machines that have left, and return the number of steps.
+
+        `keep` are the machines whose web entry is still in use.
+        """
+        leaving, steps = ([e for e in self._list_hosts_needing(AppWork.REMOVE) if e.name not in keep], 0)
+        if leaving and self._lacks_release():
+            names = " and ".join(each.name for each in leaving)
+            text = f"The application stays on {names}, because no other was seen with a release."
+            then = "Run `flightmode deploy`, and then `flightmode provision` for all machines."
+            self.report(Caution(f"{text}\n{then}"))
+            return 0
+        for host in leaving:
+            removal = plan_app_removal(host).steps
+            await self._run_steps(host, *removal)
+            steps += len(removal)
+        return steps
+
+    def suggest_next_commands(self) -> list[str]:
+        """Say what to type, if some machines have no release."""
+        if not (waiting := self._list_awaiting_release()):
+            return []
+        ready = f"Your application has no release on {' and '.join(waiting)} yet."
+        return [f"{ready}\n     In your project's directory: {self._format_command('deploy')}"]
+
+    def _list_hosts_needing(self, work: AppWork) -> list[DesiredHost]:
+        return [host for host, plan in self.planned if plan.app is work]
+
+    def _list_awaiting_release(self) -> list[str]:
+        return [e.name for e in self._list_hosts_needing(AppWork.RELEASE) if e.name not in self.caught_up]
+
+    def _lacks_release(self) -> bool:
+        """A machine that this run has left out may have no release either."""
+        machines = app_machines(self.cluster_dir.config)
+        released = {host.name for host, _ in self.planned} - {*self._list_awaiting_release()}
+        return bool(machines) and released.isdisjoint(machines)
+
+    def _format_command(self, verb: str) -> str:
+        return sh(t"flightmode {verb} --config {self.cluster_dir.path.absolute()}")
+
+    async def _catch_up_machines(self) -> None:
+        if any(host.app_files for host, _ in self.planned):
+            new = self._list_awaiting_release()
+            self.caught_up += await catch_up_machines(self.cluster_dir, report=self.report, lost=self.lost, new=new)
+
+    async def _sort_failing_first(self, hosts: list[DesiredHost]) -> list[DesiredHost]:
+        """A machine that is down or was interrupted goes first: customers need the others.
+
+        The rest keep their order after a failover, so a repeated run begins with the one that is still drained.
+        """
+        if len(hosts) < 2:
+            return hosts
+        check = scripts.check_health(self.cluster_dir.config, within_s=0, is_steady=False, units=())
+        probe = f"[ ! -e {BEFORE} ] && {check}"
+        async with connect_to_hosts(self.cluster_dir, hosts) as remotes:
+            answers = await run_on_each(remotes, lambda name: remotes[name].run(probe))
+        return sorted(hosts, key=lambda host: (answers[host.name].status == 0, host.name))
+
+    async def _apply_settings(self, host: DesiredHost, spared: Sequence[str]) -> None:
+        """Give one machine its new settings, or else its previous ones."""
+        files = tuple(replace(e, path=f"{NEXT}/{basename(e.path)}") for e in host.app_files)
+        try:
+            await self._run_steps_drained(
+                host,
+                ProvisionStep("save the application's settings", unit_change_commands.BEGIN),
+                ProvisionStep("upload its new settings", files=files),
+                ProvisionStep("install its new settings", unit_change_commands.install_files_command(NEXT), lasts=True),
+                _RESTART,
+            )
+        except DeployUnfinished:
+            raise
+        except (ReleaseUnhealthy, StepFailed) as failure:
+            why = failure.message.partition("\nNo further machine")[0]
+            self.report(Caution(f"{host.name}: the new settings fail, so it gets the old ones."))
+            lines = [why, await self._restore_settings(host)]
+            lines += [f"Not changed: {', '.join(spared)}."] if spared else []
+            lines.append("Correct [app] or its secrets file, and repeat the command.")
+            raise AppChangeFailed("\n".join(lines), hint=self._format_command("provision")) from None
+        await self._run_steps(host, _END)
+
+    async def _restore_settings(self, host: DesiredHost) -> str:
+        """Restore the previous settings, and say how that has ended."""
+        back = ProvisionStep(
+            "restore the previous settings", unit_change_commands.install_files_command(BEFORE), lasts=True
+        )
+        try:
+            # The workers that flightmode.toml names may not exist with these settings.
+            await self._run_steps_drained(host, back, _RESTART, _END, units=[WEB_UNIT])
+        except FlightmodeError as failure:
+            why = " ".join(line.strip("| ") for line in failure.message.splitlines()[:2])
+            state = " It may still be drained." if self.cluster_dir.config.entry.domains else ""
+            return f"Going back to the previous settings has failed too: {why}.{state}"
+        return f"{host.name} has its previous settings again, and is healthy."
+
+    async def _run_steps_drained(
+        self, host: DesiredHost, *steps: ProvisionStep, units: Sequence[str] | None = None
+    ) -> None:
+        await restart_drained(
+            self.cluster_dir,
+            host.name,
+            lambda: self._run_steps(host, *steps),
+            report=self.report,
+            lost=self.lost,
+            units=units,
+        )
+
+    async def _run_steps(self, host: DesiredHost, *steps: ProvisionStep) -> None:
+        async with connect_to_hosts(self.cluster_dir, [host]) as remotes:
+            await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, self.report)

@@ -1,0 +1,181 @@
+"""Runs the release check on changed settings, before any machine gets them.
+
+One machine loads its running release with the new settings, and after a definite finding also with the installed ones.
+"""
+
+import base64
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from os.path import basename
+
+from flightmode.config import Config
+from flightmode.config.derived.derive_entry_site import candidate_app_machines
+from flightmode.errors import ReleaseMisconfigured
+from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
+from flightmode.model.app.image_release import ImageRelease
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report
+from flightmode.parts.app.deploy.provision.unit_change_commands import BEFORE, INSTALLED
+from flightmode.parts.app.machines import steps
+from flightmode.parts.app.machines.connections import (
+    DeployMachines,
+    connect_by_ssh,
+    connect_machines,
+    run_on_each,
+)
+from flightmode.parts.app.machines.provision.units import parse_unit_command
+from flightmode.parts.app.release.check.check_release import (
+    build_probe_request,
+    describe_setup,
+    fetch_image,
+    parse_facts,
+    resolve_image_command,
+)
+from flightmode.parts.app.release.check.probe.facts import ReleaseFacts, ReleaseProbeRequest
+from flightmode.parts.app.release.check.rules.release_findings import (
+    ReleaseFinding,
+    has_new_fault,
+    judge_release,
+    list_definite_faults,
+)
+from flightmode.parts.app.release.check.steps import pack_probe, run_probe
+from flightmode.provision.desired.desired_state import UNITS, DesiredHost
+from flightmode.shell_template import sh
+
+
+@dataclass(frozen=True, slots=True)
+class _AppSettings:
+    """What the check can see of the application's files on a machine."""
+
+    environment: bytes
+    command: str
+    workers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _ReadSettings(steps.MachineStep):
+    """Print the name and the Base64 of each file.  After an interrupted change, these are the files from before it."""
+
+    def render(self, config: Config, token: str) -> str:
+        return f"""set -e
+if [ -d {BEFORE} ]; then set -- {BEFORE}/*; else cd {UNITS}; set -- {ENVIRONMENT} $({INSTALLED}); fi
+for file; do content=$(base64 -w 0 "$file"); echo "${{file##*/}} $content"; done"""
+
+
+@dataclass(frozen=True, slots=True)
+class _ProbeSettings(steps.LockedStep):
+    """Probe a release with the variables on standard input.  Only root can read them, and they reach no disk."""
+
+    release: str
+    request: ReleaseProbeRequest
+
+    def render_change(self, config: Config) -> str:
+        file = f"{config.app.instance.deploy_dir}/environment"
+        return f"""trap 'rm -f {file}' EXIT
+(umask 077; cat > {file})
+{run_probe(config, self.release, pack_probe(), self.request, environment_file=file)}"""
+
+
+async def check_new_settings(
+    cluster_dir: ClusterDir, hosts: Sequence[DesiredHost], *, report: Report, lost: Collection[str] = ()
+) -> None:
+    """Raise ReleaseMisconfigured if these hosts' settings would give the running release a new definite finding.
+
+    Like the restart that follows, it also raises DeployBusy and DeployUnfinished.
+    """
+    if not hosts:
+        return
+    optional = candidate_app_machines(cluster_dir.config)
+    wanted = {host.name: _parse_settings({basename(f.path): f.content for f in host.app_files}) for host in hosts}
+    async with connect_machines(cluster_dir, connect_by_ssh, report, optional=optional, lost=lost) as machines:
+        installed = await run_on_each(wanted.keys() & machines.links, lambda name: _read_settings(machines, name))
+        changed = {name: old for name, old in installed.items() if old and _is_edited(old, wanted[name])}
+        if not changed:
+            return
+        async with machines.hold_lock():
+            serving = [name for name in sorted(changed) if machines.seen[name].current]
+            if not serving:
+                return
+            name = max(serving, key=lambda name: machines.seen[name].current == machines.record.good)
+            findings = await _find_new_faults(machines, name, changed[name], wanted[name])
+    if findings:
+        items = "\n".join(finding.format_as_item() for finding in findings)
+        raise ReleaseMisconfigured(
+            f"with the new settings, the application would be broken or unsafe:\n{items}\n"
+            "It keeps its previous settings. Correct [app] or its secrets file, and repeat the command. "
+            "If the code must change, deploy that first.\n"
+            "To apply the settings as they are, run: "
+            f"{sh(t'flightmode provision --despite-findings --config {cluster_dir.path.absolute()}')}"
+        )
+
+
+async def _read_settings(machines: DeployMachines, name: str) -> _AppSettings | None:
+    """Return None if a file is lost.  Installing it again is a repair."""
+    ran = await machines.run_step(name, _ReadSettings())
+    lines = (line.partition(" ") for line in ran.out.splitlines())
+    files = {file: base64.b64decode(content) for file, _, content in lines} if ran.status == 0 else {}
+    return _parse_settings(files) if {basename(ENVIRONMENT), WEB_UNIT} <= files.keys() else None
+
+
+def _parse_settings(files: Mapping[str, bytes]) -> _AppSettings:
+    units = sorted(name for name in files if name.endswith(".service"))
+    commands = {unit: parse_unit_command(files[unit].decode(errors="replace")) for unit in units}
+    command = commands.pop(WEB_UNIT)
+    return _AppSettings(files[basename(ENVIRONMENT)], command, tuple(commands.values()))
+
+
+def _is_edited(old: _AppSettings, new: _AppSettings) -> bool:
+    """Whether more has changed than the passwords that Flightmode makes."""
+    return _remove_own_passwords(old) != _remove_own_passwords(new)
+
+
+def _remove_own_passwords(settings: _AppSettings) -> _AppSettings:
+    """Placeholders copy a password into other variables."""
+    environment = settings.environment
+    for password in re.findall(rb'(?m)^(?:DATABASE|CACHE)_URL="\w+://[^:@\n]*:([^@\n]+)@', environment):
+        environment = environment.replace(password, b"")
+    return replace(settings, environment=environment)
+
+
+async def _find_new_faults(
+    machines: DeployMachines, name: str, old: _AppSettings, new: _AppSettings
+) -> list[ReleaseFinding]:
+    """Return the findings that stop the change, and warn of the others."""
+    release = machines.seen[name].current
+    image = await fetch_image(machines, name, release)
+    if image is not None and image.entrypoint:
+        machines.report(Caution("The new settings are not checked, because the image's ENTRYPOINT may change them."))
+        return []
+    machines.report(f"{name}: checking {release} with the new settings")
+    new_facts, findings = await _probe_settings(machines, name, image, new)
+    stopping = []
+    if list_definite_faults(findings):
+        machines.report(f"{name}: comparing with the previous settings")
+        old_facts, old_findings = await _probe_settings(machines, name, image, old)
+        if _has_answered_as_much(old_facts, new_facts):
+            stopping = [finding for finding in findings if has_new_fault(finding, list_definite_faults(old_findings))]
+        else:
+            machines.report(Caution("The previous settings could not be checked, so no finding stops the new ones."))
+    for finding in findings:
+        if finding not in stopping:
+            machines.report(Caution(f"warning: {finding}"))
+    return stopping
+
+
+async def _probe_settings(
+    machines: DeployMachines, name: str, image: ImageRelease | None, settings: _AppSettings
+) -> tuple[ReleaseFacts, list[ReleaseFinding]]:
+    release = machines.seen[name].current
+    setup = replace(describe_setup(machines.config), command=settings.command, workers=settings.workers)
+    setup = resolve_image_command(setup, image)
+    request = build_probe_request(machines, release, setup, is_alone=True)
+    ran = await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
+    facts = parse_facts(name, ran.out)
+    return facts, judge_release([facts], setup)
+
+
+def _has_answered_as_much(old: ReleaseFacts, new: ReleaseFacts) -> bool:
+    """If the old settings don't load, their faults are unknown, and the new ones may be the repair."""
+    has_loaded = bool(old.server) and old.load_error in ("", new.load_error)
+    return has_loaded and old.is_exact and {*old.failed_questions} <= {*new.failed_questions}

@@ -1,0 +1,54 @@
+"""Removes the application and its staging site from a host.  Pure."""
+
+from collections.abc import Collection
+
+from flightmode.model.app import app_paths
+from flightmode.parts.app.deploy.provision.unit_change_commands import STOP_ALL
+from flightmode.parts.app.deploy.staging import staging_site_state
+from flightmode.parts.app.machines.image_access import render_removal
+from flightmode.parts.app.machines.provision import firewall, runner_units
+from flightmode.parts.app.machines.provision.temporary_files import render_tmp_removal
+from flightmode.parts.app.machines.provision.units import SLICE
+from flightmode.parts.app.workers.provision import monitoring
+from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
+from flightmode.provision.desired.systemd_units import PROXY_HOME
+from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.step import HostPlan, ProvisionStep
+from flightmode.provision.uninstall import stop_units_command
+
+REMOVE_SITE = ProvisionStep("remove the staging site", staging_site_state.REMOVAL, lasts=True)
+_STOP_APP = ProvisionStep(
+    "stop the application",
+    runner_units.REMOVAL
+    + STOP_ALL
+    + monitoring.REMOVAL
+    + firewall.REMOVAL
+    + render_removal(app_paths.PRODUCTION)
+    + render_tmp_removal(app_paths.PRODUCTION),
+    lasts=True,
+)
+
+
+def plan_site_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionStep]:
+    """Remove a site that flightmode.toml no longer names on this host."""
+    return [REMOVE_SITE] if facts.app.has_staging_site and not wanted.has_staging_site else []
+
+
+def plan_app_removal(wanted: DesiredHost) -> HostPlan:
+    """Plan to remove the application's units and secrets, and the proxy that came with it.
+
+    The releases and the application's own files stay.  The link to the current release and the
+    record go, or a machine that returns months later would start with outdated code.
+    """
+    proxy = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
+    files = " ".join((app_paths.CURRENT, app_paths.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
+    own = f"{PROXY_HOME} " if proxy else ""
+    # The directory goes last: it tells a repeated run that something is left.
+    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app_paths.DIRECTORY}"
+    stop = [ProvisionStep("stop the proxy", stop_units_command(proxy))] if proxy else []
+    return HostPlan(wanted.name, (), (_STOP_APP, *stop, ProvisionStep("remove the application", rest)))
+
+
+def plan_full_removal(wanted: DesiredHost, found: Collection[str]) -> list[ProvisionStep]:
+    """In an uninstall, remove both, also if flightmode.toml no longer names them."""
+    return [REMOVE_SITE, *plan_app_removal(wanted).steps] if wanted.app_files or app_paths.ROOT in found else []

@@ -1,0 +1,309 @@
+"""Decides whether customers' errors speak against a release.  docs/explanation/bad-releases.md has the reasons.
+
+There are three questions:
+
+- During a deploy: do the machines with the new release clearly do worse?  `SwitchObservation.judge_deploy`.
+- For half an hour after it: is there a reason for a trial?  `find_trial_reason`.
+- During the trial: does the machine that went back clearly do better?  `SwitchObservation.judge_trial`.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from flightmode.health.reported_facts import DependencyState
+from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, TrialVerdict
+from flightmode.model.app.release_watch import is_watched as is_watched
+from flightmode.model.monitoring.status import Status
+from flightmode.model.text.plural import format_count
+from flightmode.model.traffic.customer_verdict import CustomerVerdict
+from flightmode.model.web.entry_overview import EntryOverview
+from flightmode.model.web.page_answers import AnswerCounts
+from flightmode.parts.app.deploy.rules.page_comparison import (
+    ENOUGH_ERRORS,
+    NOTHING,
+    Harm,
+    Tally,
+    find_harmed_pages,
+    find_healed_pages,
+    find_newly_failing_pages,
+    has_untried_pages,
+    is_lesser_harm,
+    list_answers,
+    list_doubtful_pages,
+    list_fresh_entries,
+    list_suspect_pages,
+    read_baseline,
+    sum_pages,
+    tally_minute,
+)
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+AFTER_FAILOVER_S: Final = 65.0
+"""Until then, the entries' last minute has the errors of the failover."""
+_LASTING_SLICES: Final = 6
+"""Half of a minute.  A restart or a failover of the cache is over sooner."""
+_QUIET_ANSWERS: Final = 30
+"""With fewer in a minute, a deploy would have to wait too long for evidence."""
+_GLANCE_S: Final = 2.0
+_LASTING_S: Final = 5
+"""In a deploy, errors must come in this many different seconds.  A server that warms up has fewer."""
+_LONGEST_DOUBT_S: Final = 20.0
+_SHORTEST_TRIAL_S: Final = 30.0
+"""The old release needs time to show the pages that fail with the new schema."""
+_LONGEST_TRIAL_S: Final = 90.0
+_COMPARABLE_ANSWERS: Final = 3
+_NO_HARM: Final = TrialVerdict(False, "")
+
+
+def is_rollback_automatic(config: Config, *, is_flying: bool) -> bool:
+    """Whether a bad release goes back without a person."""
+    # Imported here, because the agent needs only the rest of this module.
+    from flightmode.first_aid.choose_remedies import is_first_aid_automatic
+
+    return is_first_aid_automatic(config.alerts.rollback, flying=is_flying)
+
+
+def order_by_customers(
+    machines: Sequence[str], overview: EntryOverview, watch: ReleaseWatch | None = None
+) -> list[str]:
+    """Return the machines in the order for a deploy or a trial: those that have hardly any customers come last.
+
+    Behind a floating address, only one machine has customers, and only that one can show what a release does.
+    A trial passes its `watch`, and then begins where most customers get the errors.
+    """
+    if watch is not None and (harm := _find_harm_since(watch, overview)) is not None:
+        entries = list_fresh_entries(overview)
+        return sorted(machines, key=lambda name: -sum_pages(tally_minute(entries, (name,)), harm.pages).errors)
+    answers = {name: _count_entry_answers(overview, (name,)) for name in machines}
+    most = max(answers.values(), default=0)
+    return sorted(machines, key=lambda name: most >= ENOUGH_ERRORS and answers[name] < most / 4)
+
+
+def _count_entry_answers(overview: EntryOverview, machines: Collection[str]) -> int:
+    """Count a minute's good answers at these machines' entries, which prefer their own application."""
+    entries = (heard for heard in list_fresh_entries(overview) if heard.report.machine in machines)
+    return sum(row.minute.good for heard in entries for _, row in list_answers(heard))
+
+
+def _list_machines(overview: EntryOverview) -> list[str]:
+    return [machine.name for machine in overview.site.machines]
+
+
+def _describe_errors(counts: AnswerCounts) -> str:
+    return f"{counts.errors} of {format_count(counts.total, 'request')}"
+
+
+def describe_harm(pages: Collection[int], counts: AnswerCounts) -> str:
+    """Say how many requests for these pages have failed."""
+    return f"{_describe_errors(counts)} for {format_count(len(pages), 'page')} got a server error"
+
+
+def _select_pages(tally: Tally, pages: Iterable[int]) -> Tally:
+    return {page: tally[page] for page in pages}
+
+
+# ------------------------------------------------------------------------- the watch
+
+
+def begin_watch(release: str, previous: str, overview: EntryOverview, wall_s: float) -> ReleaseWatch:
+    """Return the watch of a deploy.  `overview` is from before its first switch."""
+    return ReleaseWatch(release, previous, wall_s, baseline=tuple(read_baseline(overview).values()))
+
+
+def is_database_well(status: Status | None, wall_s: float) -> bool:
+    """Whether the database accepts writes, and has had no failover in the last minute.
+
+    Failed statements and full pools don't count against it, because a bad release causes those.
+    """
+    if status is None or status.state is None or status.writes is None or not status.store_reachable:
+        return False
+    is_primary_silent = any(node.name == status.writes and not node.heard for node in status.nodes)
+    has_failed_over = status.state.previous is not None and abs(wall_s - status.state.since_wall_s) < AFTER_FAILOVER_S
+    return not (is_primary_silent or has_failed_over or status.customers == CustomerVerdict.STOPPED)
+
+
+def has_other_cause(status: Status | None, wall_s: float, dependencies: Iterable[DependencyState]) -> bool:
+    """Whether the database or another service would explain customers' errors."""
+    is_any_down = any(service.evidence and not service.answers and not service.is_own for service in dependencies)
+    return is_any_down or not is_database_well(status, wall_s)
+
+
+def _find_harm_since(watch: ReleaseWatch, overview: EntryOverview) -> Harm | None:
+    tally = tally_minute(list_fresh_entries(overview), _list_machines(overview))
+    return find_harmed_pages(tally, {page.page: page for page in watch.baseline})
+
+
+def _does_another_machine_work(overview: EntryOverview, harm: Harm) -> bool:
+    """Whether one machine serves what fails on others.  All have the same release, so that is not the cause."""
+    entries = list_fresh_entries(overview)
+    tallies = [tally_minute(entries, (machine,)) for machine in _list_machines(overview)]
+    sickest = max(tallies, key=lambda tally: sum_pages(tally, harm.pages).errors)
+    # The other machines may have had few requests for the harmed pages alone.
+    failing_pages = harm.pages.union(list_suspect_pages(sickest, {}))
+    for tally in tallies:
+        counts = sum_pages(tally, failing_pages)
+        if (
+            counts.good >= _COMPARABLE_ANSWERS
+            and counts.error_share < sum_pages(sickest, failing_pages).error_share / 4
+        ):
+            return True
+    return False
+
+
+def describe_lasting_harm(watch: ReleaseWatch, overview: EntryOverview) -> str:
+    """Say which errors have come with the release and go on.  Empty if there are none."""
+    harm = _find_harm_since(watch, overview)
+    if harm is None or harm.counts.failed_slices.bit_count() < _LASTING_SLICES:
+        return ""
+    # The two lowest bits are the slice that has just begun, and the one before it.
+    if not harm.counts.failed_slices & 0b11:
+        return ""
+    if _does_another_machine_work(overview, harm):
+        return ""
+    return (
+        f"{describe_harm(harm.pages, harm.counts)} within a minute, far more than before the deploy of {watch.release}"
+    )
+
+
+def find_trial_reason(
+    watch: ReleaseWatch | None,
+    overview: EntryOverview,
+    status: Status | None,
+    wall_s: float,
+    dependencies: Iterable[DependencyState] = (),
+) -> str:
+    """Return why one machine should go back now.  Empty if none should."""
+    if watch is None or not is_watched(watch, wall_s) or has_other_cause(status, wall_s, dependencies):
+        return ""
+    return describe_lasting_harm(watch, overview)
+
+
+# ------------------------------------------------------------------------- just after a switch
+
+
+class SwitchObservation:
+    """What customers have got since the machines `changed` began to serve another release.
+
+    `before` is an overview whose last minute shows the time before that.  Each judgement is None while it is too early.
+    """
+
+    def __init__(self, changed: Sequence[str], others: Sequence[str], before: EntryOverview) -> None:
+        self._changed = changed
+        self._others = others
+        self._before = before
+        self._latest = before
+        self._looks: dict[str, str] = {}
+        self._on_changed: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
+        self._on_others: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
+
+    def add_overview(self, overview: EntryOverview, elapsed_s: float) -> None:
+        """Add each entry's latest look, if that is new and began after the switch."""
+        self._latest = overview
+        for heard in list_fresh_entries(overview):
+            answers = heard.report.answers
+            if answers is None or self._looks.get(heard.report.machine) == answers.look:
+                continue
+            self._looks[heard.report.machine] = answers.look
+            if heard.ago_s + answers.latest_s > elapsed_s:
+                continue
+            for page, row in list_answers(heard):
+                if row.latest is not None and row.machine in self._changed:
+                    self._on_changed[page] += row.latest.mark_slice(int(elapsed_s))
+                elif row.latest is not None and row.machine in self._others:
+                    self._on_others[page] += row.latest
+
+    def judge_deploy(self, elapsed_s: float) -> TrialVerdict | None:
+        """Return whether the previous release clearly does better.  Nothing was seen if the new one does no harm."""
+        if _count_entry_answers(self._before, self._changed) < _QUIET_ANSWERS:
+            return _NO_HARM
+        baseline = dict(read_baseline(self._before))
+        for page, counts in self._on_others.items():
+            earlier = baseline.get(page, PageBaseline(page))
+            baseline[page] = replace(earlier, error_share=max(earlier.error_share, counts.error_share))
+        harm = find_harmed_pages(self._on_changed, baseline)
+        if harm is not None and harm.counts.failed_slices.bit_count() >= _LASTING_S:
+            return self._weigh_deploy(harm, elapsed_s)
+        patience_s = _LONGEST_DOUBT_S if list_suspect_pages(self._on_changed, baseline) else _GLANCE_S
+        return None if elapsed_s < patience_s else _NO_HARM
+
+    def _weigh_deploy(self, harm: Harm, elapsed_s: float) -> TrialVerdict | None:
+        """Compare the new release's harm with what the migration has done to the previous one."""
+        errors = describe_harm(harm.pages, harm.counts)
+        seen = f"on {', '.join(self._changed)}, {errors}{self._describe_reference(harm.pages)}"
+        on_previous = self._tally_since_migration()
+        before = self._tally_before()
+        reference = {**before, **_select_pages(self._on_changed, list_suspect_pages(self._on_changed, {}))}
+        on_new = _select_pages(self._on_changed, harm.pages)
+        demand = self._tally_demand()
+        broken = _select_pages(on_previous, find_newly_failing_pages(on_previous, reference))
+        if not is_lesser_harm(broken, on_new, demand):
+            errors = describe_harm(broken, sum_pages(broken, broken))
+            return TrialVerdict(False, f"{seen}. But with the previous release on {', '.join(self._others)}, {errors}")
+        is_open = not is_lesser_harm(list_doubtful_pages(on_previous, reference), on_new, demand)
+        return None if is_open and elapsed_s < _LONGEST_DOUBT_S else TrialVerdict(True, seen)
+
+    def _tally_since_migration(self) -> Tally:
+        """Return the other machines' last minute, which includes the switch, when they had all customers.
+
+        If a page has only failed since the switch, its good answers are from before the migration.
+        """
+        tally = dict(tally_minute(list_fresh_entries(self._latest), self._others))
+        for page, counts in self._on_others.items():
+            if counts.errors and not counts.good:
+                tally[page] = replace(counts, errors=max(counts.errors, tally.get(page, NOTHING).errors))
+        return tally
+
+    def judge_trial(self, elapsed_s: float) -> TrialVerdict | None:
+        """Return whether the previous release clearly does better."""
+        if elapsed_s < _SHORTEST_TRIAL_S:
+            return None
+        before = self._tally_before()
+        comparable = {page: counts for page, counts in self._on_others.items() if counts.total >= _COMPARABLE_ANSWERS}
+        reference = {**self._on_others, **before, **comparable}
+        broken = _select_pages(self._on_changed, find_newly_failing_pages(self._on_changed, reference))
+        healed = _select_pages(reference, find_healed_pages(self._on_changed, reference))
+        if broken and not is_lesser_harm(broken, healed, self._tally_demand()):
+            seen = self._compare(frozenset(broken))
+            return TrialVerdict(False, f"the previous release fails on other pages: {seen}")
+        if pages := find_healed_pages(self._on_others, before):
+            return TrialVerdict(False, f"the errors have also ended with the new release: {self._compare(pages)}")
+        if healed:
+            if elapsed_s < _LONGEST_TRIAL_S and has_untried_pages(self._on_changed, reference):
+                return None
+            cost = f", but elsewhere {describe_harm(broken, sum_pages(broken, broken))}" if broken else ""
+            return TrialVerdict(True, self._compare(frozenset(healed)) + cost)
+        failing = frozenset(list_suspect_pages(reference, {}))
+        # A page that is broken in both releases must not end the wait for another's answers.
+        is_clear = bool(failing) and all(
+            self._on_changed.get(page, NOTHING).errors >= ENOUGH_ERRORS for page in failing
+        )
+        if not is_clear and elapsed_s < _LONGEST_TRIAL_S:
+            return None
+        if sum_pages(self._on_changed, failing).errors >= ENOUGH_ERRORS:
+            return TrialVerdict(False, f"the previous release fails too: {self._compare(failing)}")
+        return TrialVerdict(False, f"there were too few requests to tell: {self._compare(failing)}")
+
+    def _tally_before(self) -> Tally:
+        return tally_minute(list_fresh_entries(self._before), _list_machines(self._before))
+
+    def _tally_demand(self) -> Tally:
+        """Return all requests that were seen, with either release."""
+        tallies = (self._tally_before(), self._on_changed, self._on_others)
+        pages = {page for tally in tallies for page in tally}
+        return {page: sum((tally.get(page, NOTHING) for tally in tallies), NOTHING) for page in pages}
+
+    def _compare(self, pages: frozenset[int]) -> str:
+        errors = _describe_errors(sum_pages(self._on_changed, pages))
+        text = f"with the previous release on {', '.join(self._changed)}, {errors} for those pages got a server error"
+        return text + self._describe_reference(pages)
+
+    def _describe_reference(self, pages: frozenset[int]) -> str:
+        on_others = sum_pages(self._on_others, pages)
+        if on_others.total >= _COMPARABLE_ANSWERS:
+            return f", against {on_others.errors} of {on_others.total} on {', '.join(self._others)}"
+        before = sum_pages(self._tally_before(), pages)
+        return f", against {before.errors} of {before.total} in the minute before"

@@ -1,0 +1,182 @@
+"""`flightmode deploy --staging`: the steps of a deploy, on the staging site's machine.
+
+It takes only the site's own lock, drains nothing, and tells the nodes nothing.
+"""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from os.path import basename
+from pathlib import Path
+from shlex import join
+from typing import Final
+
+from flightmode.config.derived.derive_entry_site import entry_machines, health_check_path, normalize_domain
+from flightmode.errors import (
+    DeployUnfinished,
+    FlightmodeError,
+    RequestWrong,
+    StagingCopyUnusable,
+    StagingSiteUnreachable,
+)
+from flightmode.model.app.releases import DeployResult
+from flightmode.model.web.staging_site import SECRET, authorization_header
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress_events import Caution, Report, ignore_progress
+from flightmode.parts.app.deploy.drains import DeployTraffic
+from flightmode.parts.app.deploy.rollout import CHECK_S, DeployRollout
+from flightmode.parts.app.deploy.rules.next_step import DeployInputs
+from flightmode.parts.app.deploy.staging import staging_install_scripts, staging_probe
+from flightmode.parts.app.deploy.staging.find_staging_database import StagingCopyAccess, find_copy
+from flightmode.parts.app.deploy.staging.staging_environment import build_staging_environment, refuse_production_values
+from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines.connections import (
+    Connect,
+    DeployMachines,
+    SshLink,
+    connect_by_ssh,
+    connect_machines,
+    find_problem,
+    try_on_each,
+)
+from flightmode.parts.app.machines.state import Problem
+from flightmode.parts.app.machines.steps import RunScript
+from flightmode.parts.app.machines.trusted_digests import compute_digest
+from flightmode.parts.app.release.archive import PackedRelease
+from flightmode.pki import read_secret
+from flightmode.provision.desired.desired_state import UNITS, DesiredFile
+from flightmode.remote.port import RemoteHost
+from flightmode.remote.system_python import module_source_argv
+
+_DEPLOY: Final = "flightmode deploy"
+
+
+class _StagingTraffic(DeployTraffic):
+    """The site has no customers, so a gap needs no warning."""
+
+    async def drain_machine(self, machine: str, *, is_up: bool, at_any_cost: bool = False) -> None:
+        return
+
+
+@dataclass(frozen=True, slots=True)
+class StagingDeploy:
+    """Deploys to the staging site.  It continues if it is repeated."""
+
+    cluster_dir: ClusterDir
+    report: Report
+    connect: Connect = connect_by_ssh
+
+    @property
+    def url(self) -> str:
+        port = self.cluster_dir.config.entry.https_port
+        return f"https://{self._domain}{'' if port == 443 else f':{port}'}/"
+
+    @property
+    def password_file(self) -> Path:
+        return self.cluster_dir.home / "secrets" / SECRET
+
+    @property
+    def _domain(self) -> str:
+        return normalize_domain(self.cluster_dir.config.app.staging.domain)
+
+    def refuse_without_site(self) -> None:
+        """Raise RequestWrong if flightmode.toml describes no staging site."""
+        if not self.cluster_dir.config.app.staging.domain:
+            raise RequestWrong(
+                f"{self.cluster_dir.path} has no staging site. Add these lines, and run `flightmode "
+                'provision`:\n  [app.staging]\n  domain = "staging.example.org"',
+                hint="flightmode provision",
+            )
+
+    async def deploy_commit(self, packed: PackedRelease) -> DeployResult:
+        """Run a commit against the copy, and see it answer through the entries."""
+        try:
+            return await self._deploy(packed)
+        except FlightmodeError as failure:
+            # Typed as it is, such a hint would send the commit to the customers.
+            if failure.hint_text.startswith(_DEPLOY) and "--help" not in failure.hint_text:
+                failure.hint_text = failure.hint_text.replace(_DEPLOY, f"{_DEPLOY} --staging", 1)
+            raise
+
+    async def _deploy(self, packed: PackedRelease) -> DeployResult:
+        config = self.cluster_dir.config
+        refuse_production_values(config, self.cluster_dir.home)
+        copy = await find_copy(self.cluster_dir, self.connect)
+        self.report(f"using the staging copy on {copy.node}")
+        variables = build_staging_environment(config, self.cluster_dir.home, copy.url)
+        at = config.nodes[copy.node].host, copy.staged.proxy_port
+        site = select_staging_site(self.cluster_dir)
+        async with connect_machines(site, self.connect, self.report) as machines:
+            ((name, link),) = machines.links.items()
+            assert isinstance(link, SshLink)
+            remote = link.remote
+            is_ready = (await remote.run(staging_install_scripts.IS_PROVISIONED)).status == 0
+            if not (is_ready and self.password_file.exists()):
+                text = f"{name} is not set up for [app.staging] yet"
+                raise RequestWrong(text, hint="flightmode provision")
+            async with machines.hold_lock():
+                files = staging_install_scripts.list_site_files(config, variables, at)
+                await _install_site_files(machines, name, remote, files)
+                await _check_copy_login(machines, name, copy)
+                rollout = DeployRollout(
+                    machines, _StagingTraffic(None, machines), packed.archive, read_chunk=packed.read_chunk
+                )
+                previous = machines.record.good
+                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate), asks=True))
+                await self._probe_site(remote, name)
+        restarted = tuple(rollout.progress.switched)
+        return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)
+
+    async def _probe_site(self, remote: RemoteHost, name: str) -> None:
+        """The site's own entry must lead to it.  Another one may be down."""
+        config = self.cluster_dir.config
+        login = authorization_header(read_secret(self.password_file.parent, SECRET))
+        command = join(module_source_argv(staging_probe))
+
+        async def visit(entry: str) -> Problem | None:
+            host, port = self.cluster_dir.host_of(entry), config.entry.https_port
+            path = health_check_path(config)
+            asked = staging_probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
+            ran = await remote.run(command, stdin=json.dumps(asdict(asked)).encode())
+            return find_problem(ran)
+
+        for entry, problem in (await try_on_each(entry_machines(config), visit)).items():
+            text = f"the entry on {entry} does not lead to the staging site: {problem.text}"
+            if entry == name:
+                raise StagingSiteUnreachable(text)
+            self.report(Caution(f"The site works, but {text}"))
+
+
+def select_staging_site(cluster_dir: ClusterDir) -> ClusterDir:
+    """Return the settings in which the staging site is the application.  Raises RequestWrong."""
+    StagingDeploy(cluster_dir, ignore_progress).refuse_without_site()
+    return ClusterDir(staging_install_scripts.derive_site_config(cluster_dir.config), cluster_dir.path)
+
+
+async def _install_site_files(
+    machines: DeployMachines, name: str, remote: RemoteHost, files: Sequence[DesiredFile]
+) -> None:
+    """Give the site these files.  If it had others, it stops, and begins as if it were new."""
+    command = scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
+    units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
+    differs = (await remote.run(command)).out.strip()
+    if not differs and units == {*(await remote.run(staging_install_scripts.LIST_OWN_UNITS)).out.split()}:
+        return
+    machines.report(f"{name}: installing the site's settings, and the address of the copy")
+    for script, written in ((staging_install_scripts.RESET, files[:-1]), (staging_install_scripts.LOAD, files[-1:])):
+        if problem := await machines.try_step(name, RunScript(script)):
+            raise DeployUnfinished(f"{name} can't set up the staging site:\n{problem.text}")
+        for each in written:
+            await remote.put(each.path, each.content, mode=each.owned.mode, owner=each.owned.owner)
+    await machines.read_state()
+
+
+async def _check_copy_login(machines: DeployMachines, name: str, copy: StagingCopyAccess) -> None:
+    if problem := await machines.try_step(name, RunScript(staging_install_scripts.log_in_to_copy(machines.config))):
+        quoted = "".join(f"\n  | {line}" for line in problem.text.splitlines())
+        raise StagingCopyUnusable(
+            f"the staging site on {name} can't use the copy on {copy.node}:{quoted}\n"
+            f"The copy must have `app.database`. If {copy.node} has a firewall of its own, open "
+            f"port {copy.staged.proxy_port} there.",
+            hint="flightmode staging list",
+        )

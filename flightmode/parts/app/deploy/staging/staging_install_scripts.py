@@ -1,0 +1,111 @@
+"""The staging site's own files, and the shell commands that install and try them.  Pure."""
+
+from collections.abc import Mapping
+from shlex import join
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.derived.cache_eviction import choose_eviction
+from flightmode.config.derived.derive_staging_config import derive_staging_config
+from flightmode.config.derived.derived_values import jobs_of
+from flightmode.model.app.app_paths import STAGING
+from flightmode.model.hosts.durable_shell import render_flush
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON, release_python_argv
+from flightmode.parts.app.deploy.staging.staging_site_state import LIST_UNITS, REMOVE_UNITS
+from flightmode.parts.app.machines.image_access import ENTER_PROGRAM
+from flightmode.parts.app.machines.provision.environment import render_environment_file
+from flightmode.parts.app.machines.provision.staging_site_isolation import (
+    CACHE_UNIT,
+    COPY_RULE,
+    FIREWALL_UNIT,
+    MEMORY_PERCENT,
+    RULES,
+    render_copy_rule,
+)
+from flightmode.parts.app.machines.provision.units import render_app_units, render_run_script, render_sandbox
+from flightmode.provision.desired.desired_state import PUBLIC, UNITS, DesiredFile, Ownership
+from flightmode.provision.desired.systemd_units import quote_argument
+from flightmode.shell_template import sh
+from flightmode.store import codec
+
+"""Flightmode's own, which has psycopg."""
+_LOG_IN: Final = """import os, sys, psycopg
+try:
+    psycopg.connect(os.environ["DATABASE_URL"], connect_timeout=10).close()
+except psycopg.Error as failure:
+    sys.exit(str(failure))"""
+
+IS_PROVISIONED: Final = f"test -e {RULES} -a -e {UNITS}/{STAGING.slice} -a -e {UNITS}/{FIREWALL_UNIT}"
+LIST_OWN_UNITS: Final = f"{LIST_UNITS} | sed /^{FIREWALL_UNIT}/d"
+
+RESET: Final = f"""rm -f {STAGING.environment_file}
+units=$({LIST_OWN_UNITS})
+{REMOVE_UNITS}
+rm -f {STAGING.current_link} {STAGING.deploy_record_file} {STAGING.passed_marker} {STAGING.migrated_marker}"""
+"""Stops the site and forgets its deploys, so that the next one migrates.  The builds stay."""
+
+
+def derive_site_config(config: Config) -> Config:
+    """Return the site's settings, in which each of its jobs is a worker that waits for its time."""
+    site = derive_staging_config(config)
+    program = release_python_argv("-I", "-m", "flightmode.daemon.staging_job")
+    jobs = {f"job.{each.name}": join((*program, codec.dump(each).decode())) for each in jobs_of(site)}
+    app = site.app.model_copy(update={"workers": site.app.workers | jobs})
+    return site.model_copy(update={"app": app})
+
+
+def list_site_files(config: Config, variables: Mapping[str, str], copy_at: tuple[str, int]) -> list[DesiredFile]:
+    """Return the site's files.  The environment is the last, and marks the others as complete."""
+    site = derive_site_config(config)
+    units = render_app_units(site)
+    if config.cache.memory_mb is not None:
+        units[CACHE_UNIT] = _render_cache_unit(site, config.app.staging.cache_port)
+    return [
+        DesiredFile(STAGING.run_script, render_run_script(MEMORY_PERCENT).encode(), Ownership(0o755, "root:root")),
+        DesiredFile(STAGING.enter_image_program, ENTER_PROGRAM.encode(), Ownership(0o755, "root:root")),
+        DesiredFile(COPY_RULE, render_copy_rule(*copy_at).encode(), PUBLIC),
+        *(DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units.items()),
+        DesiredFile(STAGING.environment_file, render_environment_file(variables), Ownership(0o600, "root:root")),
+    ]
+
+
+def render_cache_command(site: Config, port: int, python: str = RELEASE_PYTHON) -> str:
+    """Render the command of a cache that saves nothing.  Its own eviction would drop queues."""
+    evict = f"{python} -I -m flightmode.daemon.staging_cache {port} {choose_eviction(site)}"
+    options = f"--bind 127.0.0.1 --port {port} --maxmemory 32mb --maxmemory-policy noeviction"
+    server = f"/usr/bin/{site.cache.server}-server {options} --save ''"
+    return f"while sleep 1 && kill -0 $$; do {evict}; done & exec {server}"
+
+
+def _render_cache_unit(site: Config, port: int) -> str:
+    return f"""[Unit]
+Description=Flightmode: your staging site's cache
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=/bin/sh -c {quote_argument(render_cache_command(site, port))}
+Restart=always
+RestartSec=1
+{render_sandbox(site)}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+LOAD: Final = f"""systemctl daemon-reload
+systemctl enable --quiet $({LIST_UNITS})
+{render_flush(f"{UNITS} /opt")}
+systemctl restart {FIREWALL_UNIT}"""
+"""Makes the written units and the copy's rule count."""
+
+
+def log_in_to_copy(site: Config) -> str:
+    """Start what a migration needs, and log in to the copy from within the site's sandbox."""
+    cache = "" if site.cache.memory_mb is None else f"systemctl start {CACHE_UNIT}\n"
+    log = f"{STAGING.root}/login.log"
+    lines = [each for each in render_sandbox(site).splitlines() if each and not each.startswith("#")]
+    lines += ["Type=oneshot", f"StandardError=append:{log}"]
+    words = ["systemd-run", "--quiet", "--collect", *(f"--property={each}" for each in lines)]
+    return sh(t"""systemctl start {FIREWALL_UNIT}
+{cache:raw}install -m 600 /dev/null {log}
+{words} {RELEASE_PYTHON:raw} -I -c {_LOG_IN} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}""")

@@ -1,0 +1,116 @@
+"""The steps that migrate, switch and restart the application on one machine.  Each may be repeated.  Pure."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from pydantic import Field
+
+from flightmode.config import Config
+from flightmode.model.app import app_paths
+from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.model.app.deploy_record import RELEASE_NAME
+from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
+from flightmode.parts.app.machines.image_access import prepare_for_image, prepare_for_source
+from flightmode.parts.app.machines.sandbox import run_in_sandbox
+from flightmode.parts.app.machines.scripts import check_health, list_app_units, write_atomically
+from flightmode.parts.app.machines.steps import AppUnit, LockedStep, Release
+from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
+from flightmode.parts.app.release.static.steps import publish_static_files
+from flightmode.parts.app.workers import steps as worker_commands
+from flightmode.parts.app.workers.steps import LIST_STILL_FINISHING, RESTART_WORKERS, RESUME_WORKERS
+from flightmode.program_files import render_program
+from flightmode.provision.desired.desired_state import UNITS
+from flightmode.shell_template import sh
+
+
+@dataclass(frozen=True, slots=True)
+class Migrate(LockedStep):
+    release: Release
+    attempt: Annotated[str, Field(pattern=rf"^{RELEASE_NAME}\.[0-9]+$")]
+
+    def render_change(self, config: Config) -> str:
+        return run_migration(config, self.release, self.attempt)
+
+
+@dataclass(frozen=True, slots=True)
+class Switch(LockedStep):
+    release: Release
+    keeps_paused: bool = False
+    """Whether paused workers stay so."""
+
+    def render_change(self, config: Config) -> str:
+        return switch_release(config, self.release, keeps_paused=self.keeps_paused)
+
+
+@dataclass(frozen=True, slots=True)
+class StopApplication(LockedStep):
+    def render_change(self, config: Config) -> str:
+        return stop_app(config)
+
+
+@dataclass(frozen=True, slots=True)
+class RestartUnit(LockedStep):
+    unit: AppUnit
+
+    def render_change(self, config: Config) -> str:
+        if self.unit != PRODUCTION.web_unit:
+            return worker_commands.restart_worker(self.unit)
+        return sh(t"systemctl reset-failed {self.unit} 2>/dev/null || :\nsystemctl restart {self.unit}")
+
+
+def run_migration(config: Config, release: str, attempt: str) -> str:
+    """Run `app.migrate`.  libpq sends PGOPTIONS, and the proxy sets them on each server."""
+    at = config.app.instance
+    timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
+    script = sh(t"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout:raw}"
+[ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" migrate {config.app.migrate}
+exec {wrap_command(config.app.migrate)}""")
+    run = run_in_sandbox(config, at.migrate_unit, release, script, ["TimeoutStartSec=infinity"], ":")
+    return f"{run}\n{write_atomically(at, at.migrated_marker, attempt)}"
+
+
+def switch_release(config: Config, release: str, *, keeps_paused: bool = False) -> str:
+    """Make the release the current one, restart the units, and check them."""
+    at = config.app.instance
+    return render_program(
+        __file__,
+        "switch_release.sh",
+        at=at,
+        release=release,
+        prepare_for_image=prepare_for_image(at),
+        prepare_for_source=prepare_for_source(at),
+        replace_current_link=render_durable_move(f"{at.current_link}.new", at.current_link),
+        publish_static_files=publish_static_files(at.root),
+        resume_workers=RESUME_WORKERS if at == PRODUCTION and not keeps_paused else "",
+        restart_units=restart_units_command(at),
+        list_still_finishing=LIST_STILL_FINISHING if at == PRODUCTION else "",
+        check_health=check_health(
+            config, within_s=config.app.start_s, is_steady=True, since="$since", checks_assets=True
+        ),
+        mark_as_passed=write_atomically(at, at.passed_marker, release),
+    )
+
+
+def stop_app(config: Config) -> str:
+    """Leave the machine without a release."""
+    at = config.app.instance
+    return sh(t"""systemctl stop {list_app_units(config)}
+rm -f {at.passed_marker} {at.current_link}
+{render_flush(at.root):raw}""")
+
+
+def list_units_command(at: app_paths.AppInstance) -> str:
+    """Return a command that prints the units of the web server and the workers."""
+    return f"cd {UNITS} && ls -d {at.web_unit} {at.worker_unit_name('*')} 2>/dev/null || true"
+
+
+def restart_units_command(at: app_paths.AppInstance) -> str:
+    """Return a command that restarts the web server and the workers.  Production's workers finish their tasks.
+
+    The check that follows says more about a unit that does not start.
+    """
+    is_production = at == app_paths.PRODUCTION
+    first = f"{RESTART_WORKERS}\nunits={at.web_unit}" if is_production else f"units=$({list_units_command(at)})"
+    return f"""{first}
+systemctl reset-failed $units 2>/dev/null || :
+systemctl restart $units || :"""

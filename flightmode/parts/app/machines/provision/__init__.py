@@ -1,0 +1,1 @@
+"""What `provision` gives each machine of the application."""

@@ -1,0 +1,47 @@
+"""What a machine has on its disk, and why a step has failed there.  Pure."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from flightmode.model.app.deploy_record import DeployRecord
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Why a step has failed on one machine.  A step that succeeds returns None."""
+
+    text: str
+    """For the user: mostly the command's output.  Never empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class AssetProblem(Problem):
+    """The release is healthy, but nothing serves a stylesheet or script of its page."""
+
+
+Problems = Mapping[str, Problem]
+"""The outcome of a step on several machines.  It names only those on which the step has failed."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeployMachineState:
+    """What one machine has on its disk."""
+
+    name: str
+    current: str = ""
+    has_passed: bool = False
+    """Whether `current` was started, and has passed the check."""
+    built: frozenset[str] = frozenset()
+    migrated: str = ""
+    """The last attempt whose migration has succeeded here."""
+    has_workers: bool = False
+    is_paused: bool = False
+    """Whether a deploy has paused its workers."""
+
+
+def find_running_release(record: DeployRecord, machines: Sequence[DeployMachineState]) -> str:
+    """Return the release that the target would replace.  Empty if no machine has one."""
+    if any(record.good in machine.built for machine in machines):
+        return record.good
+    started = (machine.current for machine in machines if machine.has_passed)
+    return next((release for release in started if release not in ("", record.target)), "")

@@ -1,0 +1,129 @@
+"""Finds a project's Compose files, and reads their services with `include` and `extends`."""
+
+import posixpath
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
+from flightmode.parts.app.project.rules.yaml_documents import OverridingTable, read_yaml_documents
+
+_BASE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_WITH_COMMANDS: Final = re.compile(r"(docker-)?compose([.-]prod(uction)?)?\.ya?ml")
+_FOR_PRODUCTION: Final = re.compile(
+    r"([\w-]+/){0,2}((docker-)?compose[._-])?prod(uction)?\.ya?ml|([\w-]+/)?prod(uction)?/(docker-)?compose\.ya?ml"
+)
+_COMPOSE_CONTENT: Final = re.compile(rb"(?ms)^(\xef\xbb\xbf)?services:.*\b(build|image|command|extends):")
+"""Tells a Compose file from another program's production.yml, also if it can't be parsed."""
+_VARIABLE_WITH_DEFAULT: Final = re.compile(r"\$\{\w+:?-([^}]*)\}")
+_REMOTE_OR_VARIABLE: Final = re.compile(r"[:$]|^~")
+
+
+def list_command_files(project: ProjectFiles) -> list[str]:
+    """Return the files whose commands a build from source may use.  Those for production come first."""
+    return sorted(filter(_WITH_COMMANDS.fullmatch, project.list_paths()), key=lambda path: "prod" not in path)
+
+
+def list_production_files(project: ProjectFiles) -> dict[str, str]:
+    """Return each file for production, with the usual file beside it, or else with itself."""
+    pairs = {}
+    for path in filter(_FOR_PRODUCTION.fullmatch, project.list_paths()):
+        if "compose" in path or _COMPOSE_CONTENT.search(project.files[project.path_from_root(path)]):
+            neighbours = (_locate(path, name) for name in _BASE_NAMES)
+            pairs[path] = next(filter(project.has_file, neighbours), path)
+    return pairs
+
+
+@dataclass(slots=True)
+class ComposeReader:
+    """Follows `include` and `extends`, as far as they stay in the project's commit."""
+
+    project: ProjectFiles
+    incomplete: set[str] = field(default_factory=set)
+    """The files that name a remote file, one outside the project, or one that depends on a variable."""
+
+    def read_services(self, path: str, includers: tuple[str, ...] = ()) -> dict[str, Any]:
+        """Return a file's services by name.  One with `!reset` is None.  Raises ProjectUnfit."""
+        if path in includers:
+            raise self.project.build_unreadable_error(path, "it includes itself")
+        document = _read_document(self.project, path)
+        included = dict[str, Any]()
+        for entry in _as_list(document.get("include")):
+            for name in _as_list(entry.get("path") if isinstance(entry, dict) else entry):
+                if other := self._find_file(path, name):
+                    services = self.read_services(other, (*includers, path))
+                    moved = {key: _move(service, other, path) for key, service in services.items()}
+                    included = merge_settings(included, moved)
+        services = merge_settings(included, document["services"])
+        return {name: self._extend(path, service, services, ()) for name, service in services.items()}
+
+    def _extend(self, path: str, service: Any, siblings: Mapping[str, Any], visited: tuple[str, ...]) -> Any:
+        """Return a service of that file, with the settings of the one that it extends."""
+        if not (reference := find_nested_table(service).get("extends")):
+            return service
+        own = {key: value for key, value in service.items() if key != "extends"}
+        table = reference if isinstance(reference, dict) else {"service": reference}
+        other = self._find_file(path, table["file"]) if "file" in table else path
+        if other is None:
+            return own
+        if other != path:
+            siblings = _read_document(self.project, other)["services"]
+        name = str(table.get("service"))
+        if name not in siblings and path in self.incomplete:
+            return own
+        if name not in siblings or f"{other}:{name}" in visited:
+            problem = f"it extends the service {name}, which is missing or extends itself"
+            raise self.project.build_unreadable_error(path, problem)
+        inherited = self._extend(other, siblings[name], siblings, (*visited, f"{other}:{name}"))
+        return merge_settings(_move(inherited, other, path), own)
+
+    def _find_file(self, path: str, name: object) -> str | None:
+        """Return the file that the one at `path` names.  None if it is valid for the commit to lack it."""
+        other = _locate(path, _VARIABLE_WITH_DEFAULT.sub(r"\1", str(name)))
+        if self.project.has_file(other):
+            return other
+        is_outside = self.project.path_from_root(other).startswith(("../", "/"))
+        if not is_outside and not _REMOTE_OR_VARIABLE.search(str(name)):
+            raise self.project.build_unreadable_error(path, f"it needs {name}, which is not in the project's commit")
+        self.incomplete.add(path)
+        return None
+
+
+def merge_settings(earlier: Any, later: Any) -> Any:
+    """Merge as Compose does for the settings that are read here: mappings by key, and all else by replacement."""
+    if not isinstance(earlier, dict) or not isinstance(later, dict) or isinstance(later, OverridingTable):
+        return later
+    return earlier | {key: merge_settings(earlier.get(key), value) for key, value in later.items()}
+
+
+def _read_document(project: ProjectFiles, path: str) -> dict[str, Any]:
+    """Return the file's documents as one, in which each service has the long form of `build`."""
+    merged: dict[str, Any] = {"services": {}}
+    for document in read_yaml_documents(project, path):
+        services = document.get("services") or {}
+        if not isinstance(services, dict) or not all(isinstance(value, dict | None) for value in services.values()):
+            raise project.build_unreadable_error(path, "`services` must map each name to that service's settings")
+        for service in filter(None, services.values()):
+            if isinstance(service.get("build"), str):
+                service["build"] = {"context": service["build"]}
+        merged = merge_settings(merged, document | {"services": services})
+    return merged
+
+
+def _move(service: Any, source: str, target: str) -> Any:
+    """Return a service of the file `source` as the file `target` would write it."""
+    build: Mapping[str, Any] = find_nested_table(service, "build")
+    if not build or posixpath.dirname(source) == posixpath.dirname(target):
+        return service
+    context = posixpath.relpath(f"/{_locate(source, build.get('context', '.'))}", f"/{posixpath.dirname(target)}")
+    return {**service, "build": {**build, "context": context}}
+
+
+def _locate(path: str, name: object) -> str:
+    """Return the path of something that the file at `path` names."""
+    return posixpath.normpath(posixpath.join(posixpath.dirname(path), str(name)))
+
+
+def _as_list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value] if value else []

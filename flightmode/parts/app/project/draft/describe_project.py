@@ -1,0 +1,168 @@
+"""Drafts [app] from what a project declares, by asking each reader in turn.
+
+A program's text does not tell what its settings become.  So no reader judges them: `deploy` asks the built release.
+"""
+
+import posixpath
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from flightmode.errors import ProjectUnfit
+from flightmode.parts.app.project.draft import image_commands, production_env_overrides, service_url_variables
+from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.django import (
+    NOT_FOR_PRODUCTION,
+    SETTINGS_VARIABLE,
+    DjangoProject,
+    describe_django,
+    find_django,
+    uses_heroku_helper,
+)
+from flightmode.parts.app.project.draft.env_variables import EnvVariableUse, find_variables
+from flightmode.parts.app.project.draft.extra_packages import describe_packages
+from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
+from flightmode.parts.app.project.draft.frontend import describe_frontend
+from flightmode.parts.app.project.draft.platform_files import describe_unread_files, find_production_value
+from flightmode.parts.app.project.draft.procfile import describe_declared_server, describe_procfile, read_procfile
+from flightmode.parts.app.project.draft.python_modules import ProjectModule, read_modules
+from flightmode.parts.app.project.draft.uninstalled_lists import warn_of_uninstalled_lists
+from flightmode.parts.app.project.draft.workers import describe_workers, warn_of_unstarted_work
+from flightmode.parts.app.project.rules.choose_dependency_file import list_packages
+from flightmode.parts.app.project.rules.committed_files import UNREADABLE, ProjectFiles
+
+_REQUIRES_TLS: Final = re.compile(r"ssl_require\s*=\s*(?!False)\w|sslmode.{0,60}\brequire\b")
+_GIVEN: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
+"""Flightmode or systemd sets these."""
+
+
+def describe_project(
+    project: ProjectFiles, domains: Sequence[str] = (), django_settings: str = ""
+) -> ProjectDescription:
+    """Draft the settings of [app].  `command` stays empty if there is no sign of a web server.
+
+    `django_settings` is the module that the user has chosen.  Raises ProjectUnfit.
+    """
+    found, packages, modules = ProjectDescription(), list_packages(project), read_modules(project)
+    describe_unread_files(project, found)
+    found.gaps += warn_of_uninstalled_lists(project, packages)
+    describe_procfile(project, found)
+    describe_declared_server(project, found)
+    django = find_django(project, modules, found.command, django_settings)
+    if django is None:
+        describe_flask_or_fastapi(project, modules, packages, found)
+    else:
+        describe_django(project, django, modules, packages, found)
+    if not read_procfile(project):
+        describe_workers(project, modules, packages, found)
+    warn_of_unstarted_work(project, packages, found)
+    variables, reads_database = _describe_variables(project, django, modules, packages, domains, found)
+    _list_other_variables(variables, production_env_overrides.describe_dotenv(project, variables, found), found)
+    uses_database = reads_database or any(re.search("^django$|sqlalchemy|sqlmodel", each) for each in packages)
+    describe_packages(project, packages, found, uses_database=uses_database)
+    describe_frontend(project, found)
+    return found
+
+
+def describe_image(
+    project: ProjectFiles,
+    image: ProjectImage,
+    own_ports: Mapping[int, str],
+    domains: Sequence[str] = (),
+    django_settings: str = "",
+) -> ProjectDescription:
+    """Draft the settings of [app] for an image, from the project's files as they lie in it.  Raises ProjectUnfit.
+
+    `own_ports` has the key of each port that Flightmode uses.
+    """
+    found = ProjectDescription(image.declared.dockerfile, image_commands.list_build_options(image))
+    describe_unread_files(project, found)
+    packages = _list_image_packages(project, image, found)
+    modules = read_modules(image.files)
+    image_commands.describe_declared_processes(project, image, found)
+    chosen = django_settings or _find_image_settings(project, image)
+    django = find_django(image.files, modules, image_commands.read_start_text(image), chosen)
+    if django is not None:
+        describe_django(image.files, django, modules, packages, found)
+    elif modules:
+        describe_flask_or_fastapi(image.files, modules, packages, found)
+    if modules and not found.workers:
+        is_in_place = image_commands.is_project_in_workdir(project, image)
+        describe_workers(project if is_in_place else image.files, modules, packages, found)
+    warn_of_unstarted_work(project, packages, found)
+    if not found.command:
+        found.guesses.append(
+            "No Django, Flask or FastAPI application was found below the image's WORKDIR. Left to you: its variables "
+            "besides PORT and DATABASE_URL, its workers, [app.static], and app.check_path if `/` is no page."
+        )
+    # An image that installs the project as a package has its modules in a place that no COPY names.
+    modules = modules or read_modules(project)
+    of_scripts = image_commands.list_script_variables(image)
+    variables, _ = _describe_variables(project, django, modules, packages, domains, found, of_scripts)
+    in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, found)
+    _list_other_variables([use for use in variables if use not in of_scripts], in_dotenv | set(image.stage.env), found)
+    image_commands.adapt_commands(image, found)
+    image_commands.describe_port(image, own_ports, found)
+    if "CELERY_BROKER_URL" in found.environment and "redis" in found.python_packages:
+        found.gaps.append("Celery gets a queue in Redis, but the project does not list redis. Install it in the image.")
+    found.python_packages = []
+    return found
+
+
+def _list_image_packages(project: ProjectFiles, image: ProjectImage, found: ProjectDescription) -> frozenset[str]:
+    """The Dockerfile installs the packages, so a project need not list any.  A list that can't be read is noted."""
+    lists = (path for path in project.list_paths() if re.search(r"(^|/)(requirements\.txt|pyproject\.toml)$", path))
+    folders = (project.path_from_root(posixpath.dirname(path)) for path in lists)
+    for files in (project, image.files, *(ProjectFiles(project.files, folder) for folder in folders)):
+        try:
+            return list_packages(files)
+        except ProjectUnfit as unfit:
+            if unfit.case == UNREADABLE:
+                found.note_unreadable(unfit)
+    return frozenset()
+
+
+def _find_image_settings(project: ProjectFiles, image: ProjectImage) -> str:
+    name = image.stage.env.get(SETTINGS_VARIABLE) or find_production_value(project, SETTINGS_VARIABLE)
+    return "" if "$" in name or NOT_FOR_PRODUCTION.search(name) else name
+
+
+def _describe_variables(
+    project: ProjectFiles,
+    django: DjangoProject | None,
+    modules: dict[str, ProjectModule],
+    packages: frozenset[str],
+    domains: Sequence[str],
+    found: ProjectDescription,
+    of_scripts: Sequence[EnvVariableUse] = (),
+) -> tuple[list[EnvVariableUse], bool]:
+    """Give values to the variables.  Returns all that are read, and whether the database's address is among them."""
+    settings = list(modules.values() if django is None else django.settings)
+    source = "\n".join(each.text for each in settings)
+    variables = [each for module in settings for each in find_variables(module)]
+    read_by_code = {use.name for use in variables}
+    variables += (use for use in of_scripts if use.name not in read_by_code)
+    if django is not None and uses_heroku_helper(django):
+        variables += (EnvVariableUse(name) for name in ("DATABASE_URL", "SECRET_KEY"))
+    elif "from_prefixed_env()" in source:
+        names = ("FLASK_SECRET_KEY", "FLASK_SQLALCHEMY_DATABASE_URI")
+        variables += (EnvVariableUse(name) for name in names)
+    scheme = service_url_variables.choose_url_scheme(packages, source)
+    reads_database = service_url_variables.describe_database(variables, scheme, found)
+    if _REQUIRES_TLS.search(source) or (django is not None and uses_heroku_helper(django)):
+        found.requires_tls = True
+        found.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
+    service_url_variables.describe_redis(variables, packages, source, found)
+    service_url_variables.describe_site(variables, domains, found)
+    production_env_overrides.set_production_variables(variables, source, found)
+    unset = [each for each in variables if each.name not in _GIVEN]
+    production_env_overrides.describe_declared_values(project, unset, found)
+    return variables, reads_database
+
+
+def _list_other_variables(variables: Sequence[EnvVariableUse], in_dotenv: set[str], found: ProjectDescription) -> None:
+    known = {*_GIVEN, *found.environment, *found.generated, *in_dotenv}
+    others = [each for each in variables if each.name not in known]
+    found.needed = sorted({each.name for each in others if each.is_required})
+    found.optional = sorted({each.name for each in others} - set(found.needed))

@@ -1,0 +1,148 @@
+"""Finds the places where a module reads an environment variable."""
+
+import ast
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from flightmode.parts.app.project.draft.python_modules import ProjectModule, dotted_name, read_constant
+
+_NAME: Final = re.compile(r"[A-Z][A-Z0-9_]*")
+_READER: Final = re.compile(r"env|^(decouple\.)?config$|^get_(bool|int|list|secret)", re.IGNORECASE)
+"""os.getenv, django-environ, environs, python-decouple, and a project's own `envbool`."""
+_PLAIN_READER: Final = re.compile(r"getenv$|environ\.get$")
+_STRICT_READER: Final = re.compile(r"(env|config|decouple\.config)(\.(?!get$)\w+)?")
+"""These raise if the variable is missing and has no default."""
+_READS_DATABASE_URL: Final = re.compile(r"dj_database_url\.config|env\.(db|db_url|dj_db_url)")
+_CONDITIONS: Final = (ast.If, ast.IfExp, ast.Try, ast.FunctionDef, ast.AsyncFunctionDef, ast.BoolOp)
+_OTHER_STAGE: Final = re.compile(r"(Test|Dev(?!ice)|Local|Staging)")
+
+
+@dataclass(frozen=True, slots=True)
+class EnvVariableUse:
+    """One place that reads a variable."""
+
+    name: str
+    keys: tuple[str, ...] = ()
+    """Where the value goes, such as ("DATABASES", "default", "HOST")."""
+    default: str | None = None
+    is_required: bool = False
+    code: str = ""
+    """The expression around it, which shows how the value is parsed."""
+    is_text: bool = False
+    """Whether the text is used as it is, so that "False" would count as true."""
+
+    @property
+    def setting_name(self) -> str:
+        return self.keys[-1].upper() if self.keys else ""
+
+
+def find_variables(module: ProjectModule) -> Iterator[EnvVariableUse]:
+    """Yield what the module reads, except in classes for tests or for development."""
+    if not re.search(r"env|config|Settings|database_url|get_", module.text, re.IGNORECASE):
+        return
+    for node in ast.walk(module.tree):
+        if isinstance(node, ast.ClassDef):
+            yield from _read_pydantic_fields(node)
+        elif name := _extract_variable_name(node):
+            around = module.list_ancestors(node)
+            if not any(isinstance(e, ast.ClassDef) and _OTHER_STAGE.match(e.name) for e in around):
+                yield _build_variable_use(module, name, node, around)
+
+
+def _extract_variable_name(node: ast.AST) -> str:
+    key: ast.AST | None = None
+    match node:
+        case ast.Subscript(value, index, ast.Load()) if dotted_name(value).endswith("environ"):
+            key = index
+        case ast.Compare(left, [ast.In() | ast.NotIn()], [right]):
+            key = left if dotted_name(right).endswith("environ") else None
+        case ast.Call(function, [], words) if _READS_DATABASE_URL.fullmatch(dotted_name(function)):
+            named = (each.value for each in words if each.arg in ("env", "var"))
+            key = next(named, ast.Constant("DATABASE_URL"))
+        case ast.Call(function, [first, *_]):
+            called = dotted_name(function)
+            reads = _READER.search(called) or _READS_DATABASE_URL.fullmatch(called)
+            writes = called.endswith(("setdefault", "pop", "putenv", "from_envvar"))
+            key = first if reads and not writes else None
+    name = read_constant(key) or ""
+    return name if _NAME.fullmatch(name) else ""
+
+
+def _build_variable_use(module: ProjectModule, name: str, node: ast.AST, around: list[ast.AST]) -> EnvVariableUse:
+    called = dotted_name(node.func) if isinstance(node, ast.Call) else ""
+    keys, default = _list_setting_keys([node, *around]), _find_default(module, name, node)
+    is_strict = isinstance(node, ast.Subscript) or bool(_STRICT_READER.fullmatch(called))
+    whole = [node, *(each for each in around if isinstance(each, ast.expr))]
+    user = around[1] if isinstance(around[0], ast.BoolOp) else around[0]
+    is_kept = isinstance(user, ast.Assign) or dotted_name(getattr(user, "func", None)) == "bool"
+    return EnvVariableUse(
+        name,
+        keys,
+        read_constant(default),
+        is_strict and default is None and not any(isinstance(e, _CONDITIONS) for e in around),
+        ast.unparse(whole[:4][-1]),
+        is_kept and (isinstance(node, ast.Subscript) or bool(_PLAIN_READER.search(called))),
+    )
+
+
+def _find_default(module: ProjectModule, name: str, node: ast.AST) -> ast.AST | None:
+    parent = module.parents[node]
+    if isinstance(parent, ast.BoolOp) and isinstance(parent.op, ast.Or):
+        return parent.values[-1]
+    if not isinstance(node, ast.Call):
+        return None
+    given = [*node.args[1:], *(each.value for each in node.keywords if each.arg == "default")]
+    # django-environ also takes defaults as Env(DEBUG=(bool, False)).
+    for each in module.parents if f"{name}=(" in module.text else ():
+        if isinstance(each, ast.keyword) and each.arg == name and isinstance(each.value, ast.Tuple):
+            given += each.value.elts[1:]
+    return given[0] if given else None
+
+
+def _list_setting_keys(chain: list[ast.AST]) -> tuple[str, ...]:
+    """A variable that is only tested, or that is a piece of a text, is not the setting's value."""
+    keys = list[str]()
+    for inner, outer in pairwise(chain):
+        is_joined = isinstance(inner, ast.BinOp) and any(map(read_constant, (inner.left, inner.right)))
+        if is_joined or isinstance(inner, ast.Compare | ast.JoinedStr) or inner is getattr(outer, "test", None):
+            break
+        if isinstance(outer, ast.Dict) and inner in outer.values:
+            keys.append(read_constant(outer.keys[outer.values.index(inner)]) or "")
+        elif isinstance(outer, ast.keyword) and outer.arg and outer.arg.isupper():
+            keys.append(outer.arg)
+        elif isinstance(outer, ast.Assign):
+            keys += _list_target_keys(outer.targets[0])
+        elif isinstance(outer, ast.AnnAssign | ast.AugAssign | ast.NamedExpr):
+            keys += _list_target_keys(outer.target)
+    return tuple(reversed(keys))
+
+
+def _list_target_keys(target: ast.expr) -> list[str]:
+    if isinstance(target, ast.Subscript):
+        return [read_constant(target.slice) or "", *_list_target_keys(target.value)]
+    return [dotted_name(target).rpartition(".")[2]]
+
+
+def _read_pydantic_fields(kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
+    """Yield the fields of a class of pydantic-settings."""
+    bases = [dotted_name(each) for each in kind.bases]
+    if _OTHER_STAGE.match(kind.name) or not any(each.endswith("Settings") for each in bases):
+        return
+    prefix = re.search(r"env_prefix'?\s*[=:]\s*'(\w*)'", ast.unparse(kind))
+    for each in kind.body:
+        if not isinstance(each, ast.AnnAssign) or "ClassVar" in ast.unparse(each.annotation):
+            continue
+        key, default = dotted_name(each.target), each.value
+        name = f"{prefix[1] if prefix else ''}{key}"
+        if isinstance(default, ast.Call) and dotted_name(default.func).endswith("Field"):
+            words = {word.arg: word.value for word in default.keywords}
+            aliases = (read_constant(words.get(e)) for e in ("validation_alias", "alias", "env"))
+            name = next(filter(None, aliases), name)
+            default = next(iter(default.args), words.get("default") or words.get("default_factory"))
+        is_required = default is None or read_constant(default) == "Ellipsis"
+        if _NAME.fullmatch(name.upper()) and key != "model_config":
+            text = None if is_required else read_constant(default)
+            yield EnvVariableUse(name.upper(), (key,), text, is_required, ast.unparse(each.annotation))

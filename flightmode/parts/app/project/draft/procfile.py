@@ -1,0 +1,153 @@
+"""Reads a Procfile, and adapts its commands to machines with a read-only release."""
+
+import re
+from typing import Final
+
+from flightmode.errors import ProjectUnfit
+from flightmode.model.app.app_report import remove_beat_schedule
+from flightmode.parts.app.project.draft import platform_files
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+
+_LINE: Final = re.compile(r"([\w.-]+)\s*:\s*(\S.*)")
+_STEP: Final = re.compile(r"""((?:[^;&'"]|'[^']*'|"[^"]*")+?)\s*(?:&&|;)\s*""")
+_MIGRATES: Final = re.compile(r"\bmigrate\b|\bdb upgrade\b|\balembic\b.*\bupgrade\b")
+_BUILDS: Final = re.compile(r"\b(collectstatic|compress|compilemessages|compile)\b")
+_FOR_DEVELOPMENT: Final = re.compile(r"\brunserver|\bflask\b.* run\b|\bfastapi dev\b")
+_RUNNER: Final = re.compile(r"(?<![\w/-])(?:poetry|pipenv|pdm|uv) run (?:--(?:frozen|no-\w+) )*")
+_BUILDPACK: Final = re.compile(r"(?:\./)?(bin/start-[\w-]+) ")
+_SCHEDULER_NAME: Final = re.compile(r"clock|beat|schedul|cron")
+_SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
+_SCRIPT: Final = re.compile(r"(?:(?:/usr)?(?:/bin/)?(?:ba)?sh +)?([\w.][\w./-]*)")
+_NEEDS_PATH: Final = re.compile(r"\bpython[\d.]* (-u )?\w\S*/\S+\.py|\b(alembic|django-admin) ")
+_BINDS: Final = {
+    "gunicorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
+    "hypercorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
+    "uvicorn": ("--host|--port", "--host 127.0.0.1 --port $PORT"),
+    "granian": ("--host|--port", "--host 127.0.0.1 --port $PORT"),
+    "fastapi": ("--host|--port", "--host 127.0.0.1 --port $PORT"),
+    "daphne": ("-b|--bind|-p|--port", "--bind 127.0.0.1 --port $PORT"),
+}
+"""Each server's options that say where it listens, and what takes their place."""
+
+
+def read_procfile(project: ProjectFiles) -> dict[str, str]:
+    """Return each process type's command.  Raises ProjectUnfit."""
+    paths = (each for each in project.list_paths() if each.lower() in ("procfile", "procfile.txt"))
+    path, found = next(paths, "Procfile"), dict[str, str]()
+    text = re.sub(r"\\\n[ \t]*", "", project.read_text(path)).replace("\t", " ")
+    for line in map(str.strip, text.replace("\xa0", " ").split("\n")):
+        if not line or line.startswith(("#", "//")):
+            continue
+        if not (parts := _LINE.fullmatch(line)):
+            raise ProjectUnfit(
+                f"{path} has a line that is not NAME: COMMAND: {line}\n"
+                "Write it like `web: gunicorn shop.wsgi`, and commit."
+            )
+        found[parts[1].lower()] = _remove_wrappers(project, _remove_comment(parts[2]))
+    return found
+
+
+def _remove_comment(command: str) -> str:
+    return re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda found: found[1] or "", command)
+
+
+def _remove_wrappers(project: ProjectFiles, command: str) -> str:
+    """The release's packages are on the PATH, and the scripts of Heroku's buildpacks are absent."""
+    command = _RUNNER.sub("", command)
+    return _BUILDPACK.sub(lambda found: found[0] if project.has_file(found[1]) else "", command)
+
+
+def describe_procfile(project: ProjectFiles, found: ProjectDescription) -> None:
+    """Add the Procfile's web server, release command and workers."""
+    processes = read_procfile(project)
+    if not processes:
+        return
+    found.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
+    if release := processes.pop("release", ""):
+        # Migrations run with pipefail, and `yes` always ends with a broken pipe.
+        release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
+        found.migrate.append(release)
+    web = _extract_release_steps(_inline_start_script(project, processes.pop("web", ""), found), found)
+    if _FOR_DEVELOPMENT.search(web):
+        found.guesses.append("Its web command starts a server for development, so it is not used.")
+    elif web:
+        found.command = bind_to_localhost(web)
+    for name, command in processes.items():
+        add_worker(found, name, command)
+    _add_heroku_variables("\n".join([web, *found.migrate, *processes.values()]), found)
+
+
+def _add_heroku_variables(commands: str, found: ProjectDescription) -> None:
+    """Heroku sets these.  Without the first, gunicorn and uvicorn start only one process."""
+    if re.search(r"\b(gunicorn|uvicorn|WEB_CONCURRENCY)\b", commands):
+        found.environment["WEB_CONCURRENCY"] = "2"
+    if _NEEDS_PATH.search(commands):
+        found.environment["PYTHONPATH"] = "."
+
+
+def describe_declared_server(project: ProjectFiles, found: ProjectDescription) -> None:
+    """Take the web server from a Dockerfile or a file of its kind, if the Procfile has none."""
+    if not found.command and (server := platform_files.find_server_command(project)):
+        found.command = bind_to_localhost(server[1])
+        found.guesses.append(f"The web command comes from {server[0]}.")
+
+
+def _inline_start_script(project: ProjectFiles, web: str, found: ProjectDescription) -> str:
+    """Return the commands of a start script that only migrates, builds, and starts the server."""
+    script = _SCRIPT.fullmatch(web)
+    if script is None or not project.has_file(script[1]):
+        return web
+    text = re.sub(r"\\\n\s*", "", project.read_text(script[1]))
+    lines = [_remove_wrappers(project, _remove_comment(e.strip())) for e in text.split("\n")]
+    lines = [each for each in lines if each and not re.match(r"#|set -|echo [^>|;&]*$", each)]
+    is_plain = not re.search(r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines))
+    if lines and is_plain and all(_MIGRATES.search(e) or _BUILDS.search(e) for e in lines[:-1]):
+        found.guesses.append(f"The commands of {script[1]} are used in place of that script.")
+        return " && ".join(each.removeprefix("exec ") for each in lines)
+    if any(_MIGRATES.search(each) or "collectstatic" in each for each in lines):
+        found.guesses.append(
+            f"{script[1]} migrates or builds at each start, on every machine, and the release is "
+            "read-only. Write only its server into app.command, and the rest into app.migrate "
+            "and app.build."
+        )
+    return web
+
+
+def add_worker(found: ProjectDescription, name: str, command: str) -> None:
+    """Add a worker.  A scheduler runs on one machine only."""
+    name = re.sub(r"[^a-z0-9_]+", "-", name.lower())[:42].strip("-_") or "worker"
+    command = remove_beat_schedule(command)
+    keeps_file = re.search(r"\bcelery\b.* (beat|-B|--beat)\b[^;&|]*$", command)
+    if keeps_file and not re.search(r" (-s|-S|--schedule|--scheduler)\b", command):
+        # A file in the home would outlast a move, and repeat tasks when the worker comes back.
+        command += " --schedule ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}"
+    found.workers[name] = command
+    if _SCHEDULER_NAME.search(name) or _SCHEDULER.search(command):
+        found.run_once.append(name)
+        found.guesses.append(f"The worker {name} is a scheduler, so it runs on one machine only.")
+
+
+def _extract_release_steps(web: str, found: ProjectDescription) -> str:
+    """Move migrations and builds out of the web command, which every machine runs at each start."""
+    while (step := _STEP.match(web)) and (_MIGRATES.search(step[1]) or _BUILDS.search(step[1])):
+        key, steps = ("migrate", found.migrate)
+        if not _MIGRATES.search(step[1]):
+            key, steps = ("build", found.build)
+        steps.append(step[1])
+        found.guesses.append(f"`{step[1]}` has moved from the web command to app.{key}.")
+        web = web[step.end() :]
+    return web
+
+
+def bind_to_localhost(web: str) -> str:
+    """Return a server's command with the options that make it listen on 127.0.0.1:$PORT."""
+    last = re.split(r"[;&|]", web)[-1]
+    if re.search(r"\buwsgi ", last) and "die-on-term" not in last:
+        # Otherwise uWSGI takes SIGTERM as an order to reload.
+        return f"{web} --die-on-term"
+    for server, (options, ours) in _BINDS.items():
+        if re.search(rf"(^|[\s/]){server} ", last) and not re.search(r"sh -\w*c ", web):
+            kept = re.sub(rf" +({options})([ =] *|(?=[\d:]))\S+| +--reload(?!\S)", "", last)
+            return f"{web.removesuffix(last)}{kept} {ours}"
+    return web.replace("0.0.0.0", "127.0.0.1")

@@ -1,0 +1,110 @@
+"""Keeps what a project has for development out of production: DEBUG, keys, a committed .env."""
+
+import io
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from dotenv import dotenv_values
+
+from flightmode.parts.app.project.draft import platform_files
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from flightmode.shell_template import sh
+
+_OPPOSITES: Final = {"True": "False", "true": "false", "TRUE": "FALSE", "1": "0", "on": "off", "yes": "no"}
+_RANDOM: Final = re.compile(
+    r"((DJANGO|FLASK|APP|JWT|SESSION|CSRF|WTF_CSRF|AUTH)_)?SECRET(_KEY)?|SECURITY_PASSWORD_SALT"
+    r"|(DJANGO_|FIRST_|INITIAL_)?(ADMIN|SUPERUSER)_PASSWORD"
+)
+"""Not every …_SECRET_KEY: that of a bucket or of a payment service is the user's to give."""
+_STAGE: Final = re.compile(r"((DJANGO|FLASK|FASTAPI|APP)_)?(ENV|ENVIRONMENT|STAGE)|FLASK_CONFIG")
+"""The mode of another service, such as PAYPAL_ENV, is the user's to choose."""
+_PLACEHOLDER: Final = re.compile(
+    r"localhost|127\.0\.0\.1|example\.|change.?(this|me)|sqlite|^(dev|development|local)$", re.IGNORECASE
+)
+_SECRET: Final = re.compile(r"SECRET|PASS|TOKEN|KEY|DSN|_UR[LI]")
+
+
+def set_production_variables(variables: Sequence[EnvVariableUse], source: str, found: ProjectDescription) -> None:
+    """Switch debugging off, choose production's configuration, and name the keys to generate."""
+    for each in variables:
+        if each.name in found.environment or each.name in found.generated:
+            continue
+        # Inside another setting, such as STORAGES, it is the key of somebody else's service.
+        is_own = each.setting_name == "SECRET_KEY" and each.keys[:-1] in ((), ("config",), ("conf",))
+        if _RANDOM.fullmatch(each.name) or is_own:
+            if not each.name.endswith(("_FILE", "_PATH")):
+                found.generated.append(each.name)
+        elif (value := _choose_production_value(each, source)) is not None:
+            found.environment[each.name] = value
+
+
+def _choose_production_value(variable: EnvVariableUse, source: str) -> str | None:
+    name, default = variable.name, variable.default or ""
+    if name == "DYNO":
+        # Many projects take this variable of Heroku as the sign of production.
+        return "web.1"
+    if name == "LOG_TO_STDOUT" and default not in _OPPOSITES:
+        # A release is read-only, so it can't hold a log file.
+        return next((on for on, off in _OPPOSITES.items() if off == default), "1")
+    if name == "DJANGO_ADMIN_URL" and variable.is_required:
+        return "admin/"
+    if re.fullmatch(r"((DJANGO|FLASK|APP)_)?DEBUG", name) or name[-5:] == variable.setting_name == "DEBUG":
+        if variable.is_text:
+            return "" if default or variable.is_required else None
+        if variable.is_required:
+            return "0" if "int(" in variable.code else "False"
+        return _OPPOSITES.get(default)
+    if not _STAGE.fullmatch(name) or "." in default:
+        return None
+    has_choices = "Literal" in variable.code
+    if spelled := re.search(r"""(?i)["'](production|prod)["']""", variable.code + ("" if has_choices else source)):
+        return spelled[1]
+    return "production" if default in ("dev", "development", "local") and not has_choices else None
+
+
+def describe_declared_values(
+    project: ProjectFiles, variables: Sequence[EnvVariableUse], found: ProjectDescription
+) -> None:
+    """Set the variables that the code takes for granted, because its image or platform has them."""
+    known = {*found.environment, *found.generated}
+    found.generated += (each for each in platform_files.list_random_secrets(project) if each not in known)
+    for each in variables:
+        is_expected = each.is_required or f"environ['{each.name}']" in each.code
+        is_set = each.name in (*found.environment, *found.generated)
+        if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", each.name):
+            continue
+        value = platform_files.find_production_value(project, each.name)
+        if re.fullmatch(r"\w[\w.-]*", value) and not _PLACEHOLDER.search(value):
+            found.environment[each.name] = value
+
+
+def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], found: ProjectDescription) -> set[str]:
+    """Keep a committed .env for development out of the release.  Returns the variables that stay.
+
+    An empty variable can't always override such a file, so the build removes it.
+    """
+    staying, required = set[str](), {each.name for each in variables if each.is_required}
+    above = "../" * len(project.directory.split("/")) if project.directory != "." else ""
+    for path in filter(project.has_file, dict.fromkeys((".env", f"{above}.env", ".flaskenv"))):
+        text = io.StringIO(project.read_text(path))
+        values = {k: v or "" for k, v in dotenv_values(stream=text, interpolate=False).items()}
+        local = {
+            name
+            for name, value in values.items()
+            if _PLACEHOLDER.search(value) or (name.endswith("DEBUG") and value in _OPPOSITES)
+        }
+        if not local:
+            staying |= values.keys()
+            continue
+        if found.dockerfile:
+            found.gaps.append(f"{path} is for development, and the image would have it. Add it to .dockerignore.")
+        else:
+            found.build.insert(0, sh(t"rm -f {path}"))
+            found.guesses.append(f"{path} is in git and is for development, so the build removes it.")
+        for name in sorted(required & values.keys() - local - {*found.generated}):
+            if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):
+                found.environment.setdefault(name, values[name])
+    return staying

@@ -1,0 +1,206 @@
+"""Gives the project's variables the addresses of the database, the cache and the site."""
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from flightmode.model.app.app_environment_placeholders import list_general_cache_variables
+from flightmode.model.web.entry import is_wildcard
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
+
+_OF_ANOTHER: Final = re.compile(r"TEST|DEV_|REPLICA|MYSQL|MARIA|MONGO|INFLUX|REDIS|SQLITE|LEGACY")
+_DATABASE: Final = r"(?:\w+_)?(?:DB|DATABASE|POSTGRES|POSTGRESQL|PG|SQL|RDS|SQLALCHEMY)_?"
+_MAIN: Final = re.compile(r"(DJANGO_|FLASK_|APP_|PROD_)?(DB|DATABASE|POSTGRES|PG|SQL|RDS)")
+_PARTS: Final = {
+    "host": "HOST|HOSTNAME|SERVER",
+    "port": "PORT",
+    "user": "USER|USERNAME",
+    "password": "PASSWORD|PASS|PWD",
+    "name": "NAME|DB|DATABASE",
+}
+_QUEUES: Final = frozenset(("celery", "rq", "django-rq", "dramatiq", "huey", "arq", "django-q2"))
+_RESULTS_IN_REDIS: Final = re.compile(
+    r"""(?i:backend)["'\]]*\s*[=:]\s*["']redis://|(?i:result_backend)["'\]]*\s*[=:].*REDIS_UR"""
+)
+_HAS_CACHE: Final = re.compile(r"RedisCache|django_redis|CACHE_REDIS_|RedisBackend")
+_URL_WITHOUT_DATABASE: Final = "redis://:{cache.password}@{cache.host}:{cache.port}"
+_OWN: Final = r"(DJANGO_|FLASK_|APP_)?"
+_SITE_URL: Final = rf"{_OWN}((SITE|BASE|PUBLIC|ROOT|APP|FRONTEND|SERVER)_URL|SITE_ROOT)"
+_SITE_NAME: Final = rf"{_OWN}((SITE_|PRIMARY_)?DOMAIN(_NAME)?|PRIMARY_HOST)"
+
+
+def describe_database(variables: Sequence[EnvVariableUse], scheme: str, found: ProjectDescription) -> bool:
+    """Point the variables at PostgreSQL.  Returns whether the project reads its address at all."""
+    ours = _filter_main_database(variables)
+    url = "{database.url}" if scheme == "postgresql" else f"{scheme}://{{database.location}}"
+    values = {each.name: url for each in ours if _is_database_url(each)}
+    parts = {each.name: f"{{database.{part}}}" for each in ours if (part := _classify_url_part(each))}
+    if "{database.host}" in parts.values():
+        # The drivers read PGPORT themselves, and the cluster is not on their usual port.
+        values |= parts if "{database.port}" in parts.values() else parts | {"PGPORT": "{database.port}"}
+    if not values:
+        return False
+    values |= {each.name: engine for each in ours if (engine := _choose_engine(each))}
+    if values.get("DATABASE_URL") == "{database.url}":
+        del values["DATABASE_URL"]
+    found.environment |= values
+    return True
+
+
+def _filter_main_database(variables: Sequence[EnvVariableUse]) -> list[EnvVariableUse]:
+    """Leave out a second database, such as ANALYTICS_DATABASE_URL beside DATABASE_URL."""
+
+    def is_main(each: EnvVariableUse) -> bool:
+        return bool(_MAIN.match(each.name)) or each.keys[:2] == ("DATABASES", "default")
+
+    def is_second(each: EnvVariableUse) -> bool:
+        is_alias = each.keys[:1] == ("DATABASES",) and each.keys[1:2] not in ((), ("default",))
+        return is_alias or "SQLALCHEMY_BINDS" in each.keys or bool(_OF_ANOTHER.search(each.name))
+
+    ours = [each for each in variables if not is_second(each)]
+    naming = [each for each in ours if _is_database_url(each) or _classify_url_part(each)]
+    if any(map(is_main, naming)):
+        return [each for each in ours if is_main(each) or each not in naming]
+    return ours
+
+
+def _is_database_url(variable: EnvVariableUse) -> bool:
+    names = (variable.name, variable.setting_name)
+    is_named = any(re.fullmatch(rf"{_DATABASE}(URL|URI|DSN)", each) for each in names)
+    is_url = (variable.default or "://").count("://") and not _classify_url_part(variable)
+    return bool(is_named and is_url) or variable.keys == ("DATABASES", "default")
+
+
+def _classify_url_part(variable: EnvVariableUse) -> str:
+    if variable.keys[:2] == ("DATABASES", "default") and variable.keys[2:]:
+        return variable.setting_name.lower() if variable.setting_name.lower() in _PARTS else ""
+    fitting = (p for p, ends in _PARTS.items() if re.fullmatch(f"{_DATABASE}({ends})", variable.name))
+    return next(fitting, "")
+
+
+def _choose_engine(variable: EnvVariableUse) -> str:
+    """Only a variable that is named for the kind of the database gets one."""
+    if not re.fullmatch(rf"DB|DATABASE|{_DATABASE}(ENGINE|BACKEND|TYPE)", variable.name):
+        return ""
+    if spelled := re.search(r"(?:==|in) \W*'([\w.]*postgres\w*)'", variable.code):
+        return spelled[1]
+    if "ENGINE" not in variable.name + variable.setting_name or "postg" in (variable.default or ""):
+        return ""
+    is_short = variable.default is not None and "." not in variable.default
+    return "postgresql" if is_short else "django.db.backends.postgresql"
+
+
+def choose_url_scheme(packages: frozenset[str], source: str) -> str:
+    """Return the start of the database's URL, as the project's code and driver need it."""
+    if not any("sqlalchemy" in each or each == "sqlmodel" for each in packages):
+        # Code that was written for Heroku may test for its spelling.
+        is_tested = re.search(r"""startswith\(["']postgres://""", source)
+        return "postgres" if is_tested else "postgresql"
+    if re.search(r"""replace\([^)]*["']postgresql\+""", source):
+        return "postgresql"
+    if "asyncpg" in packages and "create_async_engine" in source:
+        return "postgresql+asyncpg"
+    has_older = any(each.startswith("psycopg2") for each in packages)
+    return "postgresql+psycopg" if "psycopg" in packages and not has_older else "postgresql"
+
+
+def describe_redis(
+    variables: Sequence[EnvVariableUse], packages: frozenset[str], source: str, found: ProjectDescription
+) -> None:
+    """Point the variables at the queue and the cache, if the project can't do without Redis."""
+    of_redis = [each for each in variables if re.search("REDIS|VALKEY|CACHE_URL", each.name)]
+    is_expected = any(each.is_required or re.match(r"redis|localhost|127\.", each.default or "") for each in of_redis)
+    has_queue = bool(packages & _QUEUES)
+    if not (has_queue or is_expected or "channels-redis" in packages):
+        return
+    cache_names = _list_cache_variables(of_redis)
+    values = dict[str, str]()
+    for each in variables:
+        if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", each.name) and has_queue:
+            is_redis = "BROKER" in each.name or "redis" in (each.default or "redis")
+            values |= {each.name: "{queue.url}"} if is_redis else {}
+        elif each in of_redis and (part := _classify_redis_part(each.name)):
+            service = "cache" if each.name in cache_names else "queue"
+            is_prefix = part == "url" and _appends_database(each.name, source)
+            values[each.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
+    # Celery and RQ read these themselves.
+    if "celery" in packages:
+        values["CELERY_BROKER_URL"] = "{queue.url}"
+        if _RESULTS_IN_REDIS.search(source):
+            values["CELERY_RESULT_BACKEND"] = "{queue.url}"
+    if "rq" in packages:
+        values["RQ_REDIS_URL"] = _choose_rq_url(values)
+    found.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
+    if "celery" in packages:
+        # Since kombu 5.7, only its extra `redis` brings both.  That extra's pins could clash with a lock file.
+        found.python_packages += (each for each in ("redis", "packaging") if each not in packages)
+    found.uses_redis = True
+    found.guesses.append("The project uses Redis or a task queue, so the cluster gets [cache].")
+    general_names = list_general_cache_variables(values)
+    if general_names and cache_names.issuperset(general_names):
+        # Other code may get the cache's connection, or read that variable later.
+        found.cache_eviction = "volatile-lru"
+        found.guesses.append(
+            f"Only your cache reads {', '.join(general_names)}, so a full cache drops the strings there that expire."
+        )
+    elif _HAS_CACHE.search(source) and not cache_names:
+        found.guesses.append(
+            "Your cache seems to share its Redis address with other data, so nothing there is evicted, and "
+            '`cache.clear()` may be refused. Give it its own address: "LOCATION": os.environ["CACHE_URL"].'
+        )
+
+
+def _list_cache_variables(of_redis: Sequence[EnvVariableUse]) -> set[str]:
+    """Return the variables that are named for a cache, or that only a cache's setting reads."""
+    with_other_use = {use.name for use in of_redis if not any("CACHE" in key.upper() for key in use.keys)}
+    return {use.name for use in of_redis if "CACHE" in use.name or use.name not in with_other_use}
+
+
+def _appends_database(name: str, source: str) -> bool:
+    """Say whether the code adds a database's number to this URL, as in f"{REDIS_URL}/1" or REDIS_URL + "/1"."""
+    end_of_lookup = r"""["'](\]|[^(){}\n]*\))"""
+    return bool(re.search(rf"""(?i)\b{name}({end_of_lookup})?(\}}| *\+ *f?["'])/[\d{{]""", source))
+
+
+def _choose_rq_url(values: Mapping[str, str]) -> str:
+    """Send the worker where the application queues its jobs.  With only a host, that is database 0."""
+    placeholders = set(values.values())
+    has_host = bool(placeholders & {"{queue.host}", _URL_WITHOUT_DATABASE})
+    has_database = bool(placeholders & {"{queue.url}", "{queue.name}"})
+    return "{cache.url}" if has_host and not has_database else "{queue.url}"
+
+
+def _classify_redis_part(name: str) -> str:
+    parts = {"url": "URL|URI|DSN", **_PARTS}
+    fitting = (part for part, ends in parts.items() if re.search(f"_({ends})$", name))
+    return "" if re.search("TLS|SSL|TEST|SENTINEL", name) else next(fitting, "")
+
+
+def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], found: ProjectDescription) -> None:
+    """Tell the application its own names."""
+    origins = [f"https://{each}" for each in domains]
+    host = min(domains, key=is_wildcard, default="").removeprefix("*.")
+    for each in variables if domains else ():
+        names = f"{each.name} {each.setting_name}"
+        is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", each.default or "")
+        if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in each.name:
+            found.environment[each.name] = _format_list_value(each, [e.lstrip("*") for e in domains])
+        elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
+            found.environment[each.name] = _format_list_value(each, origins)
+        elif re.fullmatch(_SITE_URL, each.name) or (each.name == "FRONTEND_HOST" and is_local):
+            if is_local or not each.default:
+                found.environment[each.name] = f"https://{host}"
+        elif each.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")):
+            if secure := {"False": "True", "false": "true", "0": "1"}.get(each.default or ""):
+                found.environment[each.name] = secure
+        elif re.fullmatch(_SITE_NAME, each.name) or (each.name == "SERVER_NAME" and "localhost" in each.code):
+            found.environment[each.name] = f"https://{host}" if is_local else host
+
+
+def _format_list_value(variable: EnvVariableUse, items: Sequence[str]) -> str:
+    if re.match(r"(list|List|set|tuple)\[|.*json\.loads", variable.code):
+        return json.dumps(items)
+    separator = re.search(r"split\((?:'(.+?)')?\)", variable.code)
+    return ((separator[1] or " ") if separator else ",").join(items)

@@ -1,0 +1,1 @@
+"""Turns a commit into a built release on each machine."""

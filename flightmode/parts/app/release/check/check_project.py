@@ -1,0 +1,132 @@
+"""Finds in the files of `app.project` what would stop its deploy.  It runs no code, and so judges no setting."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from flightmode.config import Config
+from flightmode.config.derived.app_threads import count_app_threads
+from flightmode.errors import AppProgramMissing, DjangoSettingsMissing, ProjectUnfit
+from flightmode.model.app.image_release import IMAGE_COMMAND
+from flightmode.model.text.plural import format_count
+from flightmode.parts.app.machines.provision.environment import read_app_secrets
+from flightmode.parts.app.project.draft.choose_dockerfile import read_image, require_dockerfile
+from flightmode.parts.app.project.draft.declared_images import DeclaredImage
+from flightmode.parts.app.project.draft.describe_project import describe_image, describe_project
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.django import SETTINGS_VARIABLE
+from flightmode.parts.app.project.draft.extra_packages import find_missing_programs
+from flightmode.parts.app.project.git_commit import read_project
+from flightmode.parts.app.project.init_options import list_own_ports
+from flightmode.parts.app.project.rules.choose_dependency_file import find_package_list, list_packages
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from flightmode.parts.app.project.rules.dockerfile import find_stage, read_stages
+from flightmode.parts.app.project.rules.image_files import find_missing_source
+from flightmode.parts.app.project.rules.lock_files import LOCK_FILES
+from flightmode.parts.app.project.rules.requirements import parse_requirements
+from flightmode.parts.app.release.source.pack import check_project, describe_left_out
+
+
+def check_app(config: Config, home: Path) -> list[str]:
+    """Return warnings about the last commit of `app.project`.  `home` holds flightmode.toml.
+
+    Raises ProjectUnfit if its deploy would fail, and AppSecretsWrong.
+    """
+    app = config.app
+    if app.project is None:
+        return []
+    if app.image is not None:
+        if app.image.dockerfile is None:
+            return []
+        return list(_find_image_warnings(config, read_project(app.project), app.image.dockerfile, home))
+    check_project(app.project, app)
+    project = read_project(app.project)
+    refuse_missing_programs(config, project)
+    return [*_find_warnings(config, project, home), *describe_left_out(project, app)]
+
+
+def _find_image_warnings(config: Config, project: ProjectFiles, dockerfile: str, home: Path) -> Iterator[str]:
+    """Yield what still holds of the draft's warnings.  Raises ProjectUnfit."""
+    app = config.app
+    require_dockerfile(project, dockerfile)
+    options = " ".join(app.image.options if app.image else ())
+    target = re.search(r"--target[ =](\S+)", options)
+    if target and not find_stage(read_stages(project, dockerfile), target[1]):
+        raise ProjectUnfit(f"{dockerfile} has no stage {target[1]}.\nCorrect --target in app.image.options.")
+    arguments = dict(re.findall(r"--build-arg[ =](\w+)=(\S*)", options))
+    image = read_image(
+        project,
+        DeclaredImage(dockerfile, target=target[1] if target else "", arguments=arguments),
+        is_target_final=True,
+    )
+    if missing := find_missing_source(project, image.stage):
+        yield f"{dockerfile} copies {missing}, which the commit lacks in the project's directory."
+    given = {**app.environment, **read_app_secrets(config, home)}
+    found = describe_image(project, image, list_own_ports(), django_settings=given.get(SETTINGS_VARIABLE, ""))
+    yield from _warn_of_unreadable_files(found)
+    if app.command == IMAGE_COMMAND:
+        if sign := image.find_development_sign(image.start_command):
+            yield f"The image starts a server for development: `{sign}`. Write one for production into app.command."
+        if found.port and config.entry.port not in (found.port, *image.stage.ports):
+            yield f"The image's port is {found.port}, but entry.port is {config.entry.port}. Its server must use that."
+        yield from found.start_gaps
+    if found.lacks_static and not app.build and not app.static:
+        yield found.lacks_static
+    yield from _list_unstarted_work(config, found)
+
+
+def _warn_of_unreadable_files(found: ProjectDescription) -> Iterator[str]:
+    return (f"{problem} [app] may lack what is declared there." for problem in found.unreadable)
+
+
+def _list_unstarted_work(config: Config, found: ProjectDescription) -> Iterator[str]:
+    if found.lacks_worker and not config.app.workers:
+        yield found.lacks_worker
+    if found.lacks_jobs and not config.jobs:
+        yield found.lacks_jobs
+
+
+def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
+    """Raise AppProgramMissing if a command runs a well-known program that nothing installs."""
+    app = config.app
+    added = (each.name.lower() for each in parse_requirements(app.python_packages))
+    of_debian = (each.removeprefix("python3-") for each in app.packages)
+    packages = list_packages(project).union(added, of_debian)
+    is_complete = find_package_list(project) in LOCK_FILES
+    commands = (app.command, *app.workers.values())
+    missing = find_missing_programs(commands, packages, is_complete=is_complete)
+    if names := [each for each in missing if each not in app.build]:
+        listed = ", ".join(f'"{each}"' for each in (*app.python_packages, *names))
+        raise AppProgramMissing(
+            f"[app] runs {' and '.join(names)}, but {find_package_list(project)} does not list "
+            f"that for production.\nAdd it there and commit, or write python_packages = [{listed}] "
+            "in [app]."
+        )
+
+
+def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
+    """Yield what the static files, the front end and the background work lack.  Raises DjangoSettingsMissing."""
+    given = {**config.app.environment, **read_app_secrets(config, home)}
+    found = describe_project(project, django_settings=given.get(SETTINGS_VARIABLE, ""))
+    is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
+    if given.get(SETTINGS_VARIABLE) == "" or (found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named):
+        guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
+        raise DjangoSettingsMissing(
+            f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
+            f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
+        )
+    yield from _warn_of_unreadable_files(found)
+    yield from found.gaps
+    threads = count_app_threads(config) if config.entry.overload_protection and not config.entry.app_threads else None
+    if threads and project.has_file("gunicorn.conf.py"):
+        yield (
+            f"By app.command, the entry lets the application run {format_count(threads, 'request')} at once, but "
+            "gunicorn.conf.py may change that number. Write the real one as app_threads into [entry]."
+        )
+    yield from _list_unstarted_work(config, found)
+    is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
+    if found.lacks_frontend and not is_built:
+        yield found.lacks_frontend
+    for prefix, folder in found.static.items():
+        if found.lacks_settings and not config.app.static:
+            yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'

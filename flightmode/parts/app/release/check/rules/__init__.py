@@ -1,0 +1,1 @@
+"""Judges what the probe has found.  Pure."""

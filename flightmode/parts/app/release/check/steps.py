@@ -1,0 +1,49 @@
+"""The step that loads a built release on one machine.  Pure."""
+
+import base64
+import io
+import json
+import zipfile
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from flightmode.config import Config
+from flightmode.parts.app.machines.sandbox import run_in_sandbox
+from flightmode.parts.app.machines.steps import LockedStep, Release
+from flightmode.parts.app.release.check.probe import main
+from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, ReleaseProbeRequest
+from flightmode.shell_template import sh
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeRelease(LockedStep):
+    release: Release
+    request: ReleaseProbeRequest
+
+    def render_change(self, config: Config) -> str:
+        return run_probe(config, self.release, pack_probe(), self.request)
+
+
+def pack_probe() -> bytes:
+    """Return the probe as one file that Python can run."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as files:
+        files.writestr("__main__.py", "from flightmode_probe.main import main\nmain()\n")
+        for path in sorted(Path(main.__file__).parent.glob("*.py")):
+            files.writestr(f"flightmode_probe/{path.name}", path.read_bytes())
+    return packed.getvalue()
+
+
+def run_probe(
+    config: Config, release: str, probe: bytes, request: ReleaseProbeRequest, *, environment_file: str = ""
+) -> str:
+    """Run the packed `release_probe/` in the application's sandbox, and print its answer."""
+    at = config.app.instance
+    file = f"{at.deploy_dir}/probe.pyz"
+    python = '${FLIGHTMODE_ENTER_IMAGE:+"$FLIGHTMODE_ENTER_IMAGE"} python'
+    start = sh(t"exec {python:raw} {[file, json.dumps(asdict(request))]}")
+    # The probe starts its last load within `load_s`.  If memory runs out, it dies before the running application.
+    limits = [f"TimeoutStartSec={round(2 * request.load_s) + 10}", "OOMScoreAdjust=1000"]
+    return f"""echo {base64.b64encode(probe).decode()} | base64 -d > {file}
+{run_in_sandbox(config, at.check_unit, release, start, limits, ":", environment_file=environment_file)}
+tail -c {ANSWER_BYTES} {at.check_log_file}"""

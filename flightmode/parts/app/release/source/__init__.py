@@ -1,0 +1,1 @@
+"""A release that is built from source."""

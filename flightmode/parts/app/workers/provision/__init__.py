@@ -1,0 +1,1 @@
+"""What `provision` installs to watch the workers."""

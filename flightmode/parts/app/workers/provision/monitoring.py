@@ -1,0 +1,132 @@
+"""Adds what watches the application's web server, workers and files to its machines.  Pure."""
+
+import inspect
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.derived.app_machine_selection import app_machines
+from flightmode.machine import home_scan
+from flightmode.model.app import app_paths, app_report
+from flightmode.parts.app.machines.provision.units import STOP_LINE, render_sandbox
+from flightmode.parts.app.workers.provision.stall_guard_units import (
+    STALL_TIMER,
+    STALL_TIMER_TEXT,
+    STALL_UNIT,
+    render_stall_unit,
+)
+from flightmode.parts.app.workers.provision.worker_exit_lease_script import WORKER_SCRIPT, render_exit_hooks
+from flightmode.provision.desired.desired_state import (
+    PUBLIC,
+    UNITS,
+    DesiredFile,
+    DesiredHost,
+    HostBundle,
+    Ownership,
+    unit_files,
+)
+from flightmode.provision.desired.systemd_units import render_sandbox_options
+
+SCAN_TIMER: Final = "flightmode-files.timer"
+_SCAN_UNIT: Final = "flightmode-files.service"
+_SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
+_DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
+"""systemd applies these to every unit whose name begins with `flightmode-worker-`."""
+
+_TIMER: Final = """[Unit]
+Description=Flightmode: looks for files that only this machine has, every ten minutes
+
+[Timer]
+OnActiveSec=1
+OnUnitInactiveSec=10min
+AccuracySec=5
+
+[Install]
+WantedBy=timers.target
+"""
+
+RESTART_TRIGGER: Final = "flightmode-web-restart.path"
+_RESTART_UNIT: Final = "flightmode-web-restart.service"
+
+_TRIGGER: Final = f"""[Unit]
+Description=Flightmode: waits for the proxy to report a hung web server
+
+[Path]
+PathExists={app_report.RESTART_ASKED}
+
+[Install]
+WantedBy=paths.target
+"""
+
+_RESTART: Final = f"""[Unit]
+Description=Flightmode: restarts your application's web server, which hangs
+
+[Service]
+Type=oneshot
+ExecStart=/bin/mv -fT {app_report.RESTART_ASKED} {app_report.RESTART_BEGUN}
+ExecStart=/bin/systemctl try-restart {app_paths.WEB_UNIT}
+CapabilityBoundingSet=CAP_DAC_OVERRIDE
+{render_sandbox_options()}"""
+
+REMOVAL: Final = f"""set -e
+[ ! -e {UNITS}/{RESTART_TRIGGER} ] || systemctl disable --quiet --now {RESTART_TRIGGER}
+rm -f {UNITS}/{RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
+[ ! -e {UNITS}/{STALL_TIMER} ] || systemctl disable --quiet --now {STALL_TIMER}
+rm -rf {UNITS}/{STALL_TIMER} {UNITS}/{STALL_UNIT} /run/{app_report.STALL_RUNTIME}
+[ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
+rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
+rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
+"""
+"""A command that removes all of it, after the workers have stopped."""
+
+
+def _render_boot_files(proxy_user: str) -> str:
+    """Render the lines for systemd-tmpfiles.  With `!`, a line counts only during a boot."""
+    owner = f"{proxy_user} {proxy_user}"
+    return f"d {app_report.LEASES} 0755 {owner}\nf! {app_paths.BOOT_HOLD} 0644 {owner}\n"
+
+
+def _render_scan_unit(config: Config) -> str:
+    """Only the application's user can read its home.  The scan gets no secret and no network."""
+    result = f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"
+    return f"""[Unit]
+Description=Flightmode: looks for files that only this machine has
+
+[Service]
+Type=oneshot
+ExecStart=/usr/bin/python3 -I -S {_SCAN_PROGRAM} {app_paths.HOME} {result}
+TimeoutStartSec=120
+Nice=19
+IOSchedulingClass=idle
+LogLevelMax=notice
+SyslogLevel=warning
+{render_sandbox(config)}EnvironmentFile=
+ReadWritePaths=
+RestrictAddressFamilies=none
+RuntimeDirectory={app_report.SCAN_RUNTIME}
+RuntimeDirectoryPreserve=yes
+"""
+
+
+def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
+    """Add the workers' script and hooks, the directory of their leases, the scan, and the restart."""
+    if host.name not in app_machines(config):
+        return host
+    proxy_user, of_root = host.proxy_user, Ownership(0o755, "root:root")
+    files = (
+        DesiredFile(app_report.SCRIPT, WORKER_SCRIPT.encode(), of_root),
+        DesiredFile(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),
+        DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
+        DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(proxy_user).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART.encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{STALL_UNIT}", render_stall_unit(config).encode(), PUBLIC),
+        *unit_files({SCAN_TIMER: _TIMER, RESTART_TRIGGER: _TRIGGER, STALL_TIMER: STALL_TIMER_TEXT}),
+    )
+    leases = Ownership(0o755, f"{proxy_user}:{proxy_user}")
+    return replace(
+        host,
+        directories={**host.directories, _DROP_INS: of_root, app_report.LEASES: leases},
+        files=(*host.files, *files),
+        units=(*host.units, SCAN_TIMER, RESTART_TRIGGER, STALL_TIMER),
+    )

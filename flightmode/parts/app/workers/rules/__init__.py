@@ -1,0 +1,1 @@
+"""Which worker crashes, which has stalled, and who may run one.  Pure."""

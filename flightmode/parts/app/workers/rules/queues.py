@@ -1,0 +1,41 @@
+"""Reads from a worker's command on which queues it listens.  Pure."""
+
+import re
+import shlex
+from collections.abc import Collection, Sequence
+from typing import Final
+
+_RQ_FLAG: Final = (
+    r"-[bdsvq]|-(?!ds$)\w.+|--(burst|verbose|quiet|sentry-debug|traceback|\w+-color|(with|disable|skip)-.*|.*=.*)"
+)
+"""The options after which no value follows."""
+_START: Final = {"rq": r"\brq ?worker(?:-pool)?(?!\S)", "celery": r"\sworker(?!\S)"}
+
+
+def list_heard_queues(
+    library: str, command: str, default_names: Sequence[str], variables: Collection[str] = ()
+) -> list[str] | None:
+    """Return the queues of one worker of RQ or Celery, or None if a variable, a file or a script chooses them."""
+    if library not in _START or not (start := re.search(_START[library], command)):
+        return None
+    try:
+        words = shlex.split(re.sub(r"\s#.*", "", command[start.end() :]))
+    except ValueError:
+        return None
+    excluded: list[str] = []
+    if library == "celery":
+        names, excluded = _list_values("-Q", "--queues", words), _list_values("-X", "--exclude-queues", words)
+    else:
+        values = {at + 1 for at, each in enumerate(words) if each.startswith("-") and not re.fullmatch(_RQ_FLAG, each)}
+        names = [each for at, each in enumerate(words) if at not in values and not each.startswith("-")]
+        has_file = "RQ_CONFIG" in variables or "RQ_CONFIG=" in command or _list_values("-c", "--config", words)
+        if has_file and not names:
+            return None
+    if re.search(r"[$`]", "".join(names + excluded)):
+        return None
+    return [each for each in names or default_names if each not in excluded]
+
+
+def _list_values(short: str, long: str, words: list[str]) -> list[str]:
+    lists = re.findall(rf"(?<!\S)(?:{short} ?|{long}[ =])(\S+)", " ".join(words))
+    return [name for each in lists for name in each.split(",")]

@@ -1,0 +1,218 @@
+"""The conductor brings images to two machines in memory, and a real shell runs the scripts that keep them."""
+
+import base64
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.config import parse_config
+from flightmode.config.app import Application, Image
+from flightmode.errors import ChunksMissing, ReleaseMisconfigured
+from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.model.app.image_release import ImageLayer, ImageRelease
+from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
+from flightmode.parts.app.deploy.steps import switch_release
+from flightmode.parts.app.machines import scripts, steps
+from flightmode.parts.app.machines.image_access import list_drop_ins
+from flightmode.parts.app.machines.trusted_digests import compute_digest
+from flightmode.parts.app.release.archive import read_image, write_image_archive
+from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure
+from flightmode.parts.app.release.image import pack
+from flightmode.parts.app.release.image import steps as image_scripts
+from flightmode.parts.app.release.image.steps import ListChunks, ReceiveChunk, SendChunk
+from flightmode.remote.port import RemoteCommandResult
+from flightmode.store import codec
+from tests.unit.parts.app.deploy.conducted_cluster import Cluster, Runner
+from tests.unit.parts.app.deploy.two_machines import OK, WITH_ENTRY, Killed
+from tests.unit.parts.app.machines.scratch import Scratch
+
+CONFIG = parse_config(WITH_ENTRY, name="it")
+
+
+def make_image(*contents: bytes) -> ImageRelease:
+    layers = (ImageLayer("0" * 64, len(content), (compute_digest(content),)) for content in contents)
+    return ImageRelease("sample", "amd64", tuple(layers))
+
+
+@dataclass
+class ImageCluster:
+    """The cluster in memory, whose machines also keep chunks."""
+
+    cluster: Cluster
+    chunks: dict[str, dict[str, bytes]] = field(default_factory=lambda: {"ams": {}, "fra": {}})
+    received: list[tuple[str, bytes]] = field(default_factory=list)
+    archives: dict[str, bytes] = field(default_factory=dict)
+
+    def answer(self, name: str, step: steps.MachineStep, stdin: bytes) -> RemoteCommandResult | None:
+        """Carry out a step for chunks, or return None."""
+        match step:
+            case ListChunks():
+                return replace(OK, out="\n".join(self.chunks[name]))
+            case SendChunk(digest):
+                return replace(OK, out=base64.encodebytes(self.chunks[name][digest]).decode())
+            case ReceiveChunk(digest):
+                if compute_digest(stdin) != digest:
+                    return RemoteCommandResult(1, "FAILED", "")
+                self.chunks[name][digest] = stdin
+                self.received.append((name, stdin))
+                return OK
+            case steps.ReceiveArchive(release):
+                self.cluster.hosts[name].archive = stdin
+                self.archives[release] = stdin
+            case steps.SendArchive(release):
+                return replace(OK, out=base64.b64encode(self.archives[release]).decode())
+        return None
+
+    async def deploy(self, release: str, image: ImageRelease, *uploads: bytes, stops: bool = False) -> OrderOutcome:
+        archive = write_image_archive(image)
+        self.received.clear()
+        self.delete_uploads()
+        for content in (archive, *uploads):
+            (self.cluster.archives / compute_digest(content)).write_bytes(content)
+        request = OrderRequest(release, OrderKind.DEPLOY, release, compute_digest(archive), stops_at_findings=stops)
+        await self.cluster.records.update(lambda record: replace(record, order=ReleaseOrder(request, "jo", 0)))
+        return await self.cluster.conduct()
+
+    def delete_uploads(self) -> None:
+        for upload in self.cluster.archives.iterdir():
+            upload.unlink()
+
+
+@pytest.fixture
+def images(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ImageCluster:
+    made = ImageCluster(Cluster(monkeypatch, tmp_path))
+    perform = Runner.perform
+
+    async def perform_with_chunks(
+        runner: Runner, step: steps.MachineStep, token: str, stdin: bytes | None = None
+    ) -> RemoteCommandResult:
+        return made.answer(runner.host.name, step, stdin or b"") or await perform(runner, step, token, stdin)
+
+    monkeypatch.setattr(Runner, "perform", perform_with_chunks)
+    return made
+
+
+async def test_a_machine_gets_only_the_chunks_that_it_lacks(images: ImageCluster) -> None:
+    await images.deploy("a", make_image(b"base", b"one"), b"base", b"one")
+    images.chunks["fra"].clear()
+    second = make_image(b"base", b"two")
+    assert (await images.deploy("b", second, b"two")).error is None
+    assert sorted(images.received) == [("ams", b"two"), ("fra", b"base"), ("fra", b"two")]
+    assert images.cluster.releases == ["b", "b"]
+    assert (await images.cluster.read()).layers["b"] == tuple(layer.key for layer in second.layers)
+
+
+async def test_the_layers_of_a_failed_deploy_do_not_count_as_known(images: ImageCluster) -> None:
+    await images.deploy("a", make_image(b"base"), b"base")
+    images.cluster.broken.add("b")
+    assert (await images.deploy("b", make_image(b"base", b"two"), b"two")).error is not None
+    assert (await images.cluster.read()).layers.keys() == {"a"}
+
+
+async def test_a_layer_that_nobody_has_intact_is_uploaded_by_the_next_deploy(images: ImageCluster) -> None:
+    await images.deploy("a", make_image(b"base"), b"base")
+    images.chunks["ams"][compute_digest(b"base")] = b"bane"
+    images.chunks["fra"].clear()
+    outcome = await images.deploy("b", make_image(b"base", b"two"), b"two")
+    assert (outcome.error.code, "Deploy that image again" in outcome.error.message) == (ChunksMissing.code, True)
+    record = await images.cluster.read()
+    assert (record.layers, record.deploys.target, images.cluster.releases) == ({}, "", ["a", "a"])
+
+
+async def test_a_volume_stops_a_first_deploy_even_if_a_node_without_the_upload_takes_over(images: ImageCluster) -> None:
+    def die_after_the_builds(event: str) -> None:
+        if event == "build fra":
+            raise Killed
+
+    images.cluster.after_event = die_after_the_builds
+    with pytest.raises((Killed, BaseExceptionGroup)):
+        await images.deploy("a", replace(make_image(b"base"), volumes=("/data", "/tmp")), b"base", stops=True)
+    images.delete_uploads()
+    error = (await images.cluster.conduct()).error
+    assert error is not None
+    assert (error.code, "VOLUME '/data', which" in error.message) == (ReleaseMisconfigured.code, True)
+    assert images.cluster.releases == ["", ""]
+
+
+async def test_the_conductor_stops_at_a_volume_that_the_running_image_lacks(images: ImageCluster) -> None:
+    base = make_image(b"base")
+    await images.deploy("a", replace(base, volumes=("/data", "/logs")), b"base")
+    assert (await images.deploy("b", replace(base, volumes=("/data",)), stops=True)).error is None
+    error = (await images.deploy("c", replace(base, volumes=("/data", "/logs")), stops=True)).error
+    assert error is not None
+    assert (error.code, images.cluster.releases) == (ReleaseMisconfigured.code, ["b", "b"])
+
+
+@pytest.mark.parametrize(
+    ("output", "ports", "remedy"),
+    [
+        ("OSError: [Errno 30] Read-only file system", (), "app.build"),
+        ("chown: Operation not permitted", (), "without root"),
+        ("Connection refused", (3000,), "`port = 3000`"),
+        ("Connection refused", (80,), "listens on $PORT"),
+    ],
+)
+def test_a_remedy_is_offered_only_for_a_cause_that_was_seen(output: str, ports: tuple[int, ...], remedy: str) -> None:
+    image = replace(make_image(b"base"), ports=ports)
+    (advice,) = advise_on_failure(image, CONFIG, output)
+    assert remedy in advice
+    assert advise_on_failure(image, CONFIG, "ImportError") == []
+
+
+@pytest.mark.parametrize(("setting", "wanted"), [(None, ("/start",)), ((), ()), (("tini",), ("tini",))])
+def test_the_setting_replaces_or_removes_the_entrypoint(
+    setting: tuple[str, ...] | None, wanted: tuple[str, ...]
+) -> None:
+    image = replace(make_image(b"base"), entrypoint=("/start",))
+    archive = pack._write_archive(image, Application(command="serve", image=Image(entrypoint=setting)))
+    assert read_image(archive).entrypoint == wanted
+
+
+def store_image(machine: Scratch, release: str, *contents: bytes) -> None:
+    for folder in ("images", "chunks", "releases"):
+        (machine.root / folder).mkdir(parents=True, exist_ok=True)
+    (machine.root / "images" / release).write_bytes(codec.dump(make_image(*contents)))
+    for content in contents:
+        (machine.root / "chunks" / compute_digest(content)).write_bytes(content)
+
+
+def read_chunks(machine: Scratch) -> set[bytes]:
+    return {chunk.read_bytes() for chunk in (machine.root / "chunks").iterdir()}
+
+
+def test_a_chunk_stays_as_long_as_a_kept_image_has_it(tmp_path: Path) -> None:
+    machine = Scratch(tmp_path)
+    for release in ("kept", "running", "old"):
+        store_image(machine, release, b"base", release.encode())
+        (machine.root / "releases" / release).mkdir()
+    store_image(machine, "coming", b"base", b"coming")
+    store_image(machine, "half-deleted", b"half-deleted")
+    (machine.root / "current").symlink_to(machine.root / "releases" / "running")
+    assert machine.sh("set -e\n" + scripts.prune_releases(PRODUCTION, ["kept", "coming"])).status == 0
+    assert read_chunks(machine) == {b"base", b"kept", b"running", b"coming"}
+
+
+def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
+    machine = Scratch(tmp_path)
+    (tmp_path / "run").mkdir()
+    store_image(machine, "a", b"base", b"top")
+    (machine.root / "chunks" / compute_digest(b"base")).write_bytes(b"bane")
+    machine.program("bin/systemd-run", "#!/bin/sh\nexit 1")
+    ran = machine.sh("set -e\n" + image_scripts.unpack_release(CONFIG, "a"))
+    assert (ran.status, "repeat the command" in ran.out) == (1, True)
+    assert read_chunks(machine) == {b"top"}
+
+
+def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flightmode.parts.app.deploy.steps.check_health", lambda *_, **__: ":")
+    machine = Scratch(tmp_path)
+    store_image(machine, "image", b"base")
+    for program in ("systemctl", "nft"):
+        machine.program(f"bin/{program}", "#!/bin/sh")
+    files = [*(Path(machine.moved(path)) for path in list_drop_ins(PRODUCTION)), tmp_path / "etc/image.nft"]
+    for release in ("source", "image", "source"):
+        (machine.root / "releases" / release).mkdir(exist_ok=True)
+        ran = machine.sh("set -e\n" + switch_release(CONFIG, release))
+        assert ran.status == 0, ran.err
+        assert {file.exists() for file in files} == {release == "image"}

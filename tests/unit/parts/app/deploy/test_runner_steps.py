@@ -1,0 +1,98 @@
+"""A runner takes typed steps, and nothing in them becomes a command of root."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flightmode.config import parse_config
+from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
+from flightmode.parts.app.deploy.orders.execute_step import REFUSED, encode_step, execute_step, render_request
+from flightmode.parts.app.deploy.steps import Migrate, RestartUnit, Switch
+from flightmode.parts.app.machines import steps
+from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
+from flightmode.parts.app.project.rules.python_version import PythonRange
+from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.release.check.steps import ProbeRelease
+from flightmode.parts.app.release.source.steps import Build, SurveyWheels
+from flightmode.parts.app.release.static.steps import CollectStaticFiles, InstallStaticCatalog, TransferStaticFiles
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
+
+CONFIG = parse_config(WITH_ENTRY)
+TOKEN = "order-7"
+PLAN = BuildPlan("uv.lock", PythonRange(">=3.12", ".python-version"), PackageInstaller.UV_SYNC, additions=("gunicorn",))
+WITH_FIELDS = [
+    steps.AcquireLock("jo's laptop"),
+    steps.FindChangedFiles({ENVIRONMENT: "0" * 64}),
+    steps.SaveRecord("""{"history":["it's $(x)"]}"""),
+    steps.ForgetBuild("a"),
+    steps.ReceiveArchive("a", "0" * 64),
+    steps.FreeDiskSpace(("a", "b"), 100),
+    Build("a", PLAN),
+    Build("a"),
+    SurveyWheels("a", PLAN),
+    Migrate("a", "a.17"),
+    CollectStaticFiles(("a",), ("a", "b"), "b"),
+    TransferStaticFiles("pack"),
+    steps.CheckHealth(10.0, is_steady=True, units=(WEB_UNIT,)),
+    steps.CheckHealth(10.0, is_steady=False),
+    RestartUnit("flightmode-worker-mail.service"),
+]
+
+
+def send(step: steps.MachineStep, **changed: Any) -> dict[str, Any]:
+    return json.loads(json.dumps(encode_step(step, TOKEN, {}))) | changed
+
+
+@pytest.mark.parametrize("step", WITH_FIELDS, ids=lambda step: type(step).__name__)
+def test_a_runner_renders_what_ssh_would_run(step: steps.MachineStep) -> None:
+    assert render_request(send(step), CONFIG) == step.render(CONFIG, TOKEN)
+
+
+def test_a_probe_keeps_its_request() -> None:
+    request = ReleaseProbeRequest("serve", ["shop.example"], "/archive", "salt", is_alone=True, load_s=30.0)
+    assert "shop.example" in render_request(send(ProbeRelease("a", request)), CONFIG)
+
+
+def test_an_order_may_bring_its_own_migration() -> None:
+    request = send(Migrate("a", "a.1"), settings={"migrate": "alembic upgrade head", "check_path": None})
+    assert "alembic upgrade head" in render_request(request, CONFIG)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        send(steps.RunScript("id")),
+        send(Switch("a; id")),
+        send(Switch("a\n")),
+        send(steps.SendArchive("../../../etc/shadow")),
+        send(steps.PruneReleases(("a", "$(id)"))),
+        send(steps.ReceiveArchive("a", '"; id; "')),
+        send(Migrate("a", "a.1 b")),
+        send(InstallStaticCatalog("../x")),
+        send(steps.FindChangedFiles({"/etc/shadow": "0" * 64})),
+        send(RestartUnit("flightmode-agent.service")),
+        send(steps.CheckHealth(1.0, is_steady=False, units=("ssh.service",))),
+        send(TransferStaticFiles("pack"), fields={"action": "install"}),
+        send(steps.RenewLock(), token="x'; id; '"),
+        send(steps.Inspect(), settings={"command": "id"}),
+        send(steps.Inspect(), settings={"static": {"/etc/": "../../../etc"}}),
+        {"name": "Inspect"},
+    ],
+    ids=lambda request: request["name"],
+)
+async def test_anything_else_is_refused(tmp_path: Path, request_: dict[str, Any]) -> None:
+    toml = tmp_path / "flightmode.toml"
+    toml.write_text(WITH_ENTRY)
+    ran = await execute_step(request_, None, toml)
+    assert (ran.status, ran.out) == (REFUSED, "")
+    assert ran.err.startswith("the runner refuses the step: ")
+
+
+async def test_a_step_runs_in_a_shell(tmp_path: Path) -> None:
+    toml = tmp_path / "flightmode.toml"
+    toml.write_text(WITH_ENTRY)
+    ran = await execute_step(send(steps.Inspect()), None, toml)
+    assert ran.status == 0
+    assert ran.out.startswith("now ")

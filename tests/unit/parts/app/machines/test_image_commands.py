@@ -1,0 +1,276 @@
+"""What `enter_image.py` executes for a command.  This computer's shells stand in for those of an image."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from flightmode.parts.app.machines import enter_image, health_check
+from flightmode.parts.app.workers.worker_processes import find_worker_programs
+from flightmode.remote.system_python import SYSTEM_PYTHON
+from tests.wait import until_blocking
+
+VARIABLES = {"PATH": "/usr/bin:/bin"}
+IN_JOB = {**VARIABLES, "FLIGHTMODE_JOB": "nightly"}
+
+
+def write_entrypoint(directory: Path, text: str) -> list[str]:
+    script = directory / "start"
+    script.write_text(f"#!/bin/sh\n{text}\n")
+    script.chmod(0o755)
+    return [str(script)]
+
+
+_EXECUTE = """import json, sys
+sys.path.append(sys.argv[2])
+import enter_image
+mode, asked, image, variables, enter_image.ENTRYPOINT_S = json.loads(sys.argv[1])
+enter_image.execute(enter_image.plan_start(mode, asked, image, variables), variables)
+"""
+
+
+def list_arguments(
+    image: dict[str, list[str]], mode: str, *asked: str, variables: dict[str, str] = VARIABLES, within_s: float = 60
+) -> list[str]:
+    """Return a command that does what `enter-image` does after it has changed the root."""
+    settings = json.dumps([mode, asked, image, variables, within_s])
+    return [SYSTEM_PYTHON, "-BISc", _EXECUTE, settings, str(Path(enter_image.__file__).parent)]
+
+
+def run(
+    entrypoint: list[str], mode: str, *asked: str, variables: dict[str, str] = VARIABLES, cmd: str = ""
+) -> subprocess.CompletedProcess[str]:
+    arguments = list_arguments({"entrypoint": entrypoint, "cmd": cmd.split()}, mode, *asked, variables=variables)
+    return subprocess.run(arguments, input="", capture_output=True, text=True, timeout=30, check=False)
+
+
+def test_the_applications_variables_overrule_those_of_the_image() -> None:
+    image = {"env": ["SECRET_KEY=for-the-build", "MODE=live", "PATH=/venv/bin"], "workdir": "/app"}
+    merged = enter_image.merge_environment(image, {"SECRET_KEY": "real", "PATH": "/usr/bin"})
+    assert merged == {"SECRET_KEY": "real", "MODE": "live", "PATH": "/venv/bin", "PWD": "/app"}
+
+
+@pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
+def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str) -> None:
+    entrypoint = write_entrypoint(tmp_path, text)
+    for ran in (
+        run(entrypoint, "migrate", "echo migrating"),
+        run(entrypoint, "words", "echo", "by hand"),
+        run(entrypoint, "command", "echo job", variables=IN_JOB),
+        run(["env", *entrypoint, "production"], "migrate", "echo one; echo two"),
+    ):
+        assert (ran.returncode, "ENTRYPOINT has not started" in ran.stderr) == (127, True)
+
+
+@pytest.mark.parametrize("last_lines", ['exec "$@"', "exec $@", 'eval "$*"', '"$@"\ntrue', '"$@" | cat'])
+def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Path, last_lines: str) -> None:
+    entrypoint = write_entrypoint(tmp_path, f"export BY=start\n{last_lines}")
+    for status in (0, 3):
+        ran = run(entrypoint, "migrate", f'echo "{{$BY}}  here"; exit {status}')
+        assert (ran.returncode, ran.stdout) == (status, "{start}  here\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "command"),
+    [
+        ('case "$1" in\n  web|sync) echo "$*" ;;\nesac', "sync all"),
+        ('if [ "$1" = "sync" ]; then echo "$*"; fi', "sync all"),
+    ],
+)
+def test_an_entrypoint_gets_its_own_verbs(tmp_path: Path, text: str, command: str) -> None:
+    ran = run(write_entrypoint(tmp_path, text), "migrate", command)
+    assert (ran.returncode, ran.stdout) == (0, f"{command}\n")
+
+
+def test_a_worker_keeps_the_process_that_gets_the_signals(tmp_path: Path) -> None:
+    arguments = list_arguments({"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}, "command", "echo $$")
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE) as worker:
+        assert int(worker.communicate(timeout=30)[0]) == worker.pid
+
+
+def test_a_job_has_time_to_handle_a_signal(tmp_path: Path) -> None:
+    image = {"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}
+    # dash would delay the trap until the end of a `read` that begins just after the signal.
+    script = "trap 'exit 5' TERM; echo ready; for _ in $(seq 600); do sleep 0.1; done"
+    words = list_arguments(image, "command", script, variables=IN_JOB)
+    with subprocess.Popen(words, stdout=subprocess.PIPE, start_new_session=True) as job:
+        assert job.stdout is not None
+        assert job.stdout.readline() == b"ready\n"
+        os.killpg(job.pid, signal.SIGTERM)
+        assert job.wait(30) == 5
+
+
+def test_tini_is_told_to_signal_the_job_and_not_only_its_shell(tmp_path: Path) -> None:
+    entrypoint = write_entrypoint(tmp_path, 'printenv TINI_KILL_PROCESS_GROUP; exec "$@"')
+    assert run(entrypoint, "command", "true", variables=IN_JOB).stdout == "1\n"
+
+
+def test_an_entrypoint_that_never_reads_its_arguments_is_skipped(tmp_path: Path) -> None:
+    script = write_entrypoint(tmp_path, "echo serving")
+    for entrypoint in (script, [*script, "web"], ["sh", "-c", "echo serving"], ["bash", "-ec", "echo serving"]):
+        assert run(entrypoint, "command", "echo working").stdout == "working\n"
+
+
+SERVES_BY_DEFAULT = 'case $1 in bash|sh) exec "$@" ;; *) echo serving; exec sleep 60 ;; esac'
+
+
+def test_a_migration_that_became_the_web_server_is_ended(tmp_path: Path) -> None:
+    image = {"entrypoint": write_entrypoint(tmp_path, SERVES_BY_DEFAULT), "cmd": ["web"]}
+    arguments = list_arguments(image, "migrate", "echo migrating", within_s=0.2)
+    ran = subprocess.run(arguments, capture_output=True, text=True, timeout=30, start_new_session=True, check=False)
+    assert ran.returncode == -signal.SIGKILL
+    assert f'entrypoint = [] into [app.image], and command = "{tmp_path}/start web" into [app]' in ran.stderr
+
+
+def test_a_web_server_in_another_process_group_is_ended_too(tmp_path: Path) -> None:
+    # Like an init, `timeout` starts a process group.  The output stays open as long as the server runs.
+    image = {"entrypoint": ["timeout", "20", *write_entrypoint(tmp_path, SERVES_BY_DEFAULT)]}
+    arguments = list_arguments(image, "command", "echo job", variables=IN_JOB, within_s=1)
+    ran = subprocess.run(arguments, capture_output=True, timeout=10, check=False)
+    assert (ran.returncode, ran.stdout) == (-signal.SIGKILL, b"serving\n")
+
+
+def test_no_command_starts_without_its_watcher(tmp_path: Path) -> None:
+    arguments = list_arguments({"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}, "command", "echo working")
+    # Only the second fork fails, as it does at a unit's limit of tasks.
+    arguments[2] = f"import os; os.register_at_fork(after_in_child=lambda: delattr(os, 'fork'))\n{_EXECUTE}"
+    ran = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
+    assert (ran.returncode, ran.stdout) == (127, "")
+
+
+def test_a_worker_that_gets_its_lease_late_has_time_for_its_entrypoint(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(now_s=0.0, started_s=105.0)
+    clock.monotonic = lambda: clock.now_s
+    clock.sleep = lambda seconds: setattr(clock, "now_s", clock.now_s + seconds)
+    running = {"ActiveState": "active", "MainPID": "7", "NRestarts": "0", "NotifyAccess": "all"}
+
+    def read_state(_: str) -> dict[str, str]:
+        return {**running, "StatusText": "lease: here" if clock.now_s >= 100 else "lease: nobody"}
+
+    def find_unstarted(_: list[str]) -> tuple[str, str]:
+        return ("not started", "beat") if 100 <= clock.now_s < clock.started_s else ("", "")
+
+    monkeypatch.setattr(health_check, "time", clock)
+    monkeypatch.setattr(health_check, "_read_unit_state", read_state)
+    monkeypatch.setattr(health_check, "_find_unstarted_command", find_unstarted)
+    monkeypatch.setattr(health_check, "_find_health_problem", lambda *_: ("", ""))
+    check = health_check.AppHealthCheck(8000, "shop", "/", None, ["web", "beat"], within_s=60, steady_s=3)
+    assert health_check.wait_until_healthy(check) == ("", "")
+    clock.now_s = 0.0
+    clock.started_s = 1000.0
+    assert health_check.wait_until_healthy(check) == ("after 60 s, not started", "beat")
+
+
+def test_the_stall_guard_takes_neither_the_relay_nor_the_watcher_for_a_program(tmp_path: Path) -> None:
+    (tmp_path / enter_image.WATCHER_NAME).symlink_to(sys.executable)
+    waiting = ["-c", "import os; print(flush=True); os.read(0, 1)", "celery", "worker"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with (
+        subprocess.Popen(["/bin/cat"], **pipes) as relay,
+        subprocess.Popen(
+            [sys.executable, *waiting], executable=tmp_path / enter_image.WATCHER_NAME, **pipes
+        ) as watcher,
+        subprocess.Popen([sys.executable, *waiting], **pipes) as worker,
+    ):
+        for process in (watcher, worker):
+            process.stdout.readline()
+        (found,) = find_worker_programs({"mail": [relay.pid, watcher.pid, worker.pid]})
+    assert (found.pid, found.is_alone) == (worker.pid, True)
+
+
+def test_a_worker_is_not_healthy_until_its_entrypoint_has_started_it(tmp_path: Path) -> None:
+    image = {"entrypoint": write_entrypoint(tmp_path, 'echo preparing; read -r _; exec "$@"')}
+    # Any part of this test's own cgroup stands in for the unit's name.
+    units = [Path("/proc/self/cgroup").read_text().split("/")[-1]]
+    arguments = list_arguments(image, "command", "cat")
+    with subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as worker:
+        assert worker.stdin is not None
+        assert worker.stdout is not None
+        assert worker.stdout.readline() == b"preparing\n"
+        assert "ENTRYPOINT has not started" in health_check._find_unstarted_command(units)[0]
+        worker.stdin.write(b"go\n")
+        until_blocking(lambda: not health_check._find_unstarted_command(units)[0], "the watcher ends")
+        assert worker.poll() is None
+
+
+@pytest.mark.parametrize("cmd", ["", "--workers 2", "shop.wsgi"])
+def test_an_entrypoint_that_is_the_server_is_no_success(tmp_path: Path, cmd: str) -> None:
+    for entrypoint in (["echo", "serving"], write_entrypoint(tmp_path, 'exec echo serving "$@"')):
+        assert run(entrypoint, "migrate", "printf migrating", cmd=cmd).returncode == 127
+        assert "ENTRYPOINT has not started 'printf'" in run(entrypoint, "command", "printf working", cmd=cmd).stderr
+
+
+def test_a_command_may_name_the_entrypoint_itself() -> None:
+    assert run(["echo", "shop"], "migrate", "echo shop upgrade-schema").stdout == "shop upgrade-schema\n"
+
+
+def test_without_a_shell_the_server_gets_no_command(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(enter_image, "_find_shell", lambda _: None)
+    image = {"entrypoint": ["echo", "serving"]}
+    assert enter_image.plan_start("migrate", ["sleep 1"], image, VARIABLES).words == ["sleep", "1"]
+    with pytest.raises(SystemExit):
+        enter_image.plan_start("command", ["no-celery worker"], image, VARIABLES)
+    assert "write: echo serving no-celery" in capsys.readouterr().err
+
+
+def test_a_subcommand_replaces_that_of_the_image() -> None:
+    assert run(["echo", "shop"], "migrate", "upgrade-schema", cmd="serve-http").stdout == "shop upgrade-schema\n"
+
+
+@pytest.mark.parametrize(
+    "last_lines",
+    [
+        'exec "$@"',
+        'exec env "$@"',
+        'cmd="$@"\nexec $cmd',
+        'case $1 in web) ;; *) exec "$@" ;; esac',
+        'program=$1\nshift\nexec "$program" "$@"',
+    ],
+)
+def test_a_script_that_runs_its_arguments_needs_no_cmd(tmp_path: Path, last_lines: str) -> None:
+    entrypoint = write_entrypoint(tmp_path, f"export BY=start\n{last_lines}")
+    assert run(entrypoint, "command", "printenv BY", cmd="").stdout == "start\n"
+
+
+@pytest.mark.parametrize("cmd", ["", "sleep 1", "server-of-the-environment shop.wsgi"])
+def test_a_program_that_runs_its_arguments_gets_the_command(cmd: str) -> None:
+    assert run(["env", "BY=runner"], "migrate", "printenv BY", cmd=cmd).stdout == "runner\n"
+
+
+def test_a_shell_as_the_entrypoint_gets_all_words_and_hides_no_failure() -> None:
+    assert run(["sh", "-c"], "words", "echo", "a  b").stdout == "a  b\n"
+    assert run(["sh", "-c"], "migrate", "false; true").returncode == 1
+
+
+@pytest.mark.parametrize("command", ["false; true", "false | cat"])
+def test_a_failure_inside_a_migration_or_a_build_is_not_hidden(command: str) -> None:
+    assert [run([], mode, command).returncode for mode in ("migrate", "build", "command")] == [1, 1, 0]
+
+
+def test_a_migration_is_strict_without_bash_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "which", lambda *_, **__: None)
+    starts = [enter_image.plan_start("migrate", [command], {}, VARIABLES) for command in ("false; true", "true; true")]
+    assert [subprocess.run(start.words, check=False).returncode for start in starts] == [1, 0]
+
+
+@pytest.mark.parametrize("init", ["tini", "dumb-init", ""])
+def test_the_stall_guard_finds_the_worker_behind_an_entrypoint(tmp_path: Path, init: str) -> None:
+    entrypoint = write_entrypoint(tmp_path, '"$@"\ntrue')
+    if init:
+        # Like an init, `timeout` stays as the parent of its command.
+        (tmp_path / init).symlink_to("/usr/bin/timeout")
+        entrypoint = [str(tmp_path / init), "60"]
+    worker = [sys.executable, "-c", "import os; print(os.getpid(), flush=True); os.read(0, 1)", "celery", "worker"]
+    with subprocess.Popen([*entrypoint, *worker], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as started:
+        assert started.stdout is not None
+        worker_pid = int(started.stdout.readline())
+        (found,) = find_worker_programs({"mail": [started.pid, worker_pid]})
+    assert (found.pid, found.busy_children) == (worker_pid, 0)

@@ -1,0 +1,67 @@
+"""How a Procfile is read, and how its commands are adapted."""
+
+import subprocess
+
+import pytest
+
+from flightmode.errors import ProjectUnfit
+from flightmode.parts.app.project.draft.procfile import read_procfile
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from tests.unit.parts.app.project.draft.shapes import FLASK, describe
+
+BIND = "--bind 127.0.0.1:$PORT"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_it_is_read_as_people_save_it(encoding: str) -> None:
+    text = "# Ours\r\n\r\n Web :\tserve \\\r\n  'a #1' # why\r\nmail:poetry run send \r\n"
+    found = read_procfile(ProjectFiles({"Procfile": text.encode(encoding)}))
+    assert found == {"web": "serve 'a #1'", "mail": "send"}
+
+
+def test_a_line_without_a_name_is_refused() -> None:
+    with pytest.raises(ProjectUnfit, match="not NAME: COMMAND: gunicorn hats:app"):
+        read_procfile(ProjectFiles({"Procfile": b"gunicorn hats:app"}))
+
+
+@pytest.mark.parametrize(
+    ("web", "command"),
+    [
+        ("gunicorn a:b", f"gunicorn a:b {BIND}"),
+        ("gunicorn -b 0.0.0.0:5000 a:b --backlog 9", f"gunicorn a:b --backlog 9 {BIND}"),
+        ("bin/start-pgbouncer gunicorn --bind=:$PORT a:b", f"gunicorn a:b {BIND}"),
+        ("cd x && uvicorn a:b --host 0.0.0.0", "cd x && uvicorn a:b --host 127.0.0.1 --port $PORT"),
+        ("uwsgi a.ini", "uwsgi a.ini --die-on-term"),
+        ("serve --on 0.0.0.0:$PORT", "serve --on 127.0.0.1:$PORT"),
+    ],
+)
+def test_the_server_listens_only_for_the_entry(web: str, command: str) -> None:
+    assert describe({**FLASK, "Procfile": f"web: {web}"}).command == command
+
+
+def test_a_server_for_development_is_replaced() -> None:
+    assert describe({**FLASK, "Procfile": "web: flask run"}).command.startswith("gunicorn ")
+
+
+def test_migrations_run_once_and_so_do_schedulers() -> None:
+    text = """web: flask db upgrade; flask translate compile && gunicorn a:b
+Clock: python tick.py
+worker: celery -A a worker
+both: celery -A a worker -B
+"""
+    found = describe({**FLASK, "Procfile": text})
+    assert (found.migrate, found.build) == (["flask db upgrade"], ["flask translate compile"])
+    assert (found.command, found.run_once) == (f"gunicorn a:b {BIND}", ["clock", "both"])
+    assert found.workers["both"].endswith(" ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}")
+
+
+def test_commands_get_the_variables_that_heroku_sets() -> None:
+    procfile = "web: bash web.sh\nmail: python scripts/mail.py"
+    found = describe({**FLASK, "Procfile": procfile, "web.sh": "gunicorn a:b"})
+    assert {"WEB_CONCURRENCY": "2", "PYTHONPATH": "."}.items() <= found.environment.items()
+
+
+@pytest.mark.parametrize(("program", "status"), [("true", 0), ("false", 1)])
+def test_a_release_behind_yes_has_the_status_of_its_program(program: str, status: int) -> None:
+    (release,) = describe({**FLASK, "Procfile": f'release: yes "y" | {program}'}).migrate
+    assert subprocess.call(["bash", "-e", "-o", "pipefail", "-c", release]) == status
