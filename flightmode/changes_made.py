@@ -1,15 +1,10 @@
 """Remembers what the running command has changed, so that its error can't say that nothing was.
 
-A check says "nothing was changed" of itself.  It can't know what its caller has done before, such as a
-reboot.  So the code that changes something calls `note_change`, and `cli/main.py` passes the
-message of every error through `admit_changes`.
+The code that changes something calls `note_change`, and `cli/error_output.py` reads the list.
 """
 
-import re
 from typing import Final
 
-_CLAIM: Final = re.compile(r"\b(nothing) (?=was (?:changed|done)\b)", re.IGNORECASE)
-_MOST_SHOWN: Final = 8
 _places_by_change: Final[dict[str, set[str]]] = {}
 
 
@@ -31,11 +26,6 @@ def forget_changes_in(directory: str) -> None:
             del _places_by_change[change]
 
 
-def admit_changes(message: str) -> str:
-    """Correct a message that says that nothing was changed, and list what was.  Other messages stay as they are."""
-    if not _places_by_change or not _CLAIM.search(message):
-        return message
-    changes = [f"  {', '.join(sorted(places))}: {change}" for change, places in _places_by_change.items()]
-    if len(changes) > _MOST_SHOWN:
-        changes[_MOST_SHOWN - 1 :] = [f"  and {len(changes) - _MOST_SHOWN + 1} more"]
-    return "\n".join((_CLAIM.sub(r"\1 more ", message), "Before that, this command had made these changes:", *changes))
+def list_changes() -> list[str]:
+    """Return a line for each change so far, with its places."""
+    return [f"{', '.join(sorted(places))}: {change}" for change, places in _places_by_change.items()]

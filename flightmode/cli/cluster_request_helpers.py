@@ -30,4 +30,4 @@ def confirm_cluster_name(name: str) -> None:
     """Make the user type the cluster's name before an irreversible step.  Raises NotConfirmed."""
     answer = typer.prompt(f"Type the cluster's name ({name}) to continue", err=True)
     if answer.strip() != name:
-        raise NotConfirmed("that is not the cluster's name; nothing was done")
+        raise NotConfirmed("that is not the cluster's name", changed_nothing=True)

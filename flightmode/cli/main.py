@@ -1,6 +1,5 @@
 """The command `flightmode`."""
 
-import os
 import shlex
 import sys
 import traceback
@@ -10,7 +9,8 @@ from typing import Annotated, Any, Final, NoReturn
 
 import typer
 
-from flightmode.changes_made import admit_changes, forget_changes
+from flightmode.changes_made import forget_changes
+from flightmode.cli.error_output import print_error
 from flightmode.cli.exit_status import CommandExit, choose_failure_status
 from flightmode.cli.operator_machine import find_operator_machine
 from flightmode.cli.verbs import LazyVerbGroup
@@ -75,17 +75,16 @@ def exit_with_error(failure: Exception, words: Sequence[str]) -> NoReturn:
     as_json = "--json" in takewhile(lambda word: word != "--", words)
     if not isinstance(failure, FlightmodeError):
         unforeseen = UnexpectedError("".join(traceback.format_exception_only(failure)).strip())
-        _print_error(unforeseen, traceback.format_exception(failure), as_json=as_json)
+        print_error(unforeseen, traceback.format_exception(failure), as_json=as_json)
         sys.exit(choose_failure_status(words, unforeseen.exit_status))
     resumes = not _RESUMING_VERBS.isdisjoint(words[:1])
     is_interrupted = isinstance(failure, StepFailed) or (isinstance(failure, HostUnreachable) and resumes)
     if is_interrupted and failure.hint_text == StepFailed.hint:
         # Verbs that run steps resume where they stopped, so the hint is the same command again.
         failure.hint_text = shlex.join(["flightmode", *words])
-    failure.message = admit_changes(failure.message)
     failure.hint_text = _add_config_to_hint(failure.hint_text, words)
     failure.hint_text = _adapt_hint_to_operator(failure.hint_text)
-    _print_error(failure, (), as_json=as_json)
+    print_error(failure, (), as_json=as_json)
     sys.exit(choose_failure_status(words, failure.exit_status))
 
 
@@ -123,39 +122,6 @@ def _find_config_argument(words: Sequence[str]) -> str:
         elif word.startswith(("--config=", "-c")):
             path = word.removeprefix("--config=").removeprefix("-c")
     return path
-
-
-def _indent_continuation(message: str) -> str:
-    """Indent all lines but the first deeper than a hint, so that quoted text can't pass for one."""
-    first, *others = message.split("\n")
-    return "\n".join((first, *(f"    {line.removeprefix('  ')}" for line in others)))
-
-
-def _print_error(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> None:
-    # Imported here, because an agent must start quickly.
-    from rich.text import Text
-
-    from flightmode.cli.output import err, format_json
-    from flightmode.cli.terminal import HangingText
-
-    if as_json:
-        told: dict[str, object] = {
-            "code": failure.code,
-            "message": failure.message,
-            "retry": failure.retry,
-            "hint": failure.hint_text,
-        }
-        if trace:
-            told["trace"] = "".join(trace)
-        print(format_json({"error": told}), file=sys.stderr)
-        return
-    if trace:
-        err.print("".join(trace), end="", soft_wrap=True)
-    text = Text.assemble((f"error {failure.code}: ", "bold red"), _indent_continuation(failure.message))
-    # In the journal, each line would be an entry of its own.
-    is_logged = "JOURNAL_STREAM" in os.environ and not err.is_terminal
-    err.print(HangingText(text, 4), soft_wrap=is_logged)
-    err.print(f"  hint: {failure.hint_text}", soft_wrap=is_logged)
 
 
 if __name__ == "__main__":

@@ -24,6 +24,7 @@ import typer
 
 from flightmode.backups.rules.time_parsing import format_full_time, parse_past_time
 from flightmode.cli.cancel_on_signal import run_cancellable
+from flightmode.cli.error_output import NodeErrorRelay
 from flightmode.cli.operator_machine import OperatorMachine
 from flightmode.cli.terminal import err, is_wrapping_enabled, out
 from flightmode.errors import (
@@ -240,9 +241,12 @@ async def _show_result_and_refuse(
     began = _format_start_time(earlier)
     err.print(f"{node.name} still has the result of `{_format_typed(earlier.typed)}`, which began on {began}:")
     status = None
+    # A script would take the earlier command's error for that of its own.
+    relay = NodeErrorRelay(allows_retry=False)
     async for event in node.slot.follow(earlier):
-        _write_text("err", _withdraw_retry(event.get("out") or event.get("err") or event.get("answer", "")))
+        _write_text("err", relay.feed(event.get("out") or event.get("err") or event.get("answer", "")))
         status = event.get("status", status)
+    _write_text("err", relay.finish())
     result = _describe_result(node.name, earlier, status)
     is_same = earlier.typed == command.list_words()
     if is_same:
@@ -282,15 +286,6 @@ def _describe_end(status: int | None) -> str:
 
 def _describe_result(node: str, command: DetachedCommand, status: int | None) -> str:
     return f"this command was started on {node} on {_format_start_time(command)}, and {_describe_end(status)}"
-
-
-def _withdraw_retry(text: str) -> str:
-    """Make an error that a node has printed with `--json` say that the command must not be retried.
-
-    `text` is whatever one read of the node's pipe gave, so it may be no whole JSON document.
-    Inside a JSON string the quotes are escaped, so no message can match.
-    """
-    return text.replace('"retry": true, "hint":', '"retry": false, "hint":')
 
 
 def _build_busy_error(node: ReachedNode, earlier: DetachedCommand) -> RequestOpen:
@@ -398,14 +393,15 @@ class _Follower:
     async def _show_events(self, detached: DetachedCommand) -> int | None:
         stopping = start_reported_task(self._pass_interrupt(detached))
         answering = start_reported_task(self._pass_answer(detached))
+        # An error that invites a retry may come after the data has changed.
+        relay = NodeErrorRelay(allows_retry=not self.command.overwrites)
         try:
             async for event in self.node.slot.follow(detached):
                 match event:
                     case {"out": str(text)}:
                         _write_text("out", text)
                     case {"err": str(text)}:
-                        # An error that invites a retry may come after the data has changed.
-                        _write_text("err", _withdraw_retry(text) if self.command.overwrites else text)
+                        _write_text("err", relay.feed(text))
                         if self.command.asks and not text.endswith("\n"):
                             self._asked.set()
                     case {"answer": str(text)}:
@@ -416,6 +412,8 @@ class _Follower:
         finally:
             stopping.cancel()
             answering.cancel()
+            if rest := relay.finish():
+                _write_text("err", rest)
         return None
 
     async def _pass_interrupt(self, detached: DetachedCommand) -> None:

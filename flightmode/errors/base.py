@@ -50,12 +50,20 @@ class FlightmodeError(Exception):
     hint: ClassVar[str] = "flightmode logs"
 
     def __init__(
-        self, message: str, *, hint: str | None = None, case: str = "", preview: LossPreview | None = None
+        self,
+        message: str,
+        *,
+        hint: str | None = None,
+        case: str = "",
+        preview: LossPreview | None = None,
+        changed_nothing: bool = False,
     ) -> None:
         super().__init__(message)
         self.message = message
         self.case = case
         self.preview = preview
+        self.changed_nothing = changed_nothing
+        """Whether the code that raised it has changed nothing.  `cli/error_output.py` words that; no message does."""
         self.hint_text = self.hint if hint is None else hint
 
     def __str__(self) -> str:

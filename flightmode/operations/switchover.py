@@ -48,7 +48,7 @@ def refuse_if_leader_silent(status: Status) -> None:
     leader = next((each for each in status.nodes if each.name == state.leader), None)
     if leader is not None and not leader.heard:
         text = f"{leader.name} is silent, and only the primary can hand over"
-        raise RequestRefused(f"{text}: nothing was done", hint="flightmode status")
+        raise RequestRefused(text, hint="flightmode status", changed_nothing=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -157,12 +157,12 @@ async def plan_all_hosts(
             if not facts.release
         ]
     if any(ANOTHER_S in each.unfit for each in plans):
-        text = "\n  ".join(("nothing was changed:", *problems, WHOSE))
-        raise HostUnfit(text, hint="flightmode regain --help")
+        text = "\n  ".join((*problems, WHOSE))
+        raise HostUnfit(text, hint="flightmode regain --help", changed_nothing=True)
     for each, facts in looked:
         _refuse_outdated_directory(each, facts)
     if problems:
-        raise HostUnfit("\n  ".join(("nothing was changed:", *problems)))
+        raise HostUnfit("\n  ".join(problems), changed_nothing=True)
     return plans
 
 

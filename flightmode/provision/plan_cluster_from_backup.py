@@ -46,10 +46,11 @@ def refuse_traffic_steering(config: Config) -> None:
     what = "change the DNS records" if site.floating is None else "take the address"
     raise RequestWrong(
         f"the new cluster would {what} of {site.domains[0]}, and your customers would write into "
-        "it. Nothing was changed.\n"
+        "it.\n"
         "If production is gone, type the command again with --take-web-traffic.\n"
         "For an exercise, remove [entry] from its flightmode.toml.",
         hint="flightmode explain everything-is-gone",
+        changed_nothing=True,
     )
 
 
@@ -58,11 +59,12 @@ def refuse_scheduled_jobs(config: Config) -> None:
     if names := (*config.jobs, *config.app.run_once):
         raise RequestWrong(
             f"the new cluster would run your jobs ({', '.join(names)}), also if production "
-            "still runs them. Nothing was changed.\n"
+            "still runs them.\n"
             "If production is gone, type the command again with --run-jobs.\n"
             "For an exercise, remove the [jobs] tables from its flightmode.toml, and also the "
             "workers that app.run_once names.",
             hint="flightmode explain everything-is-gone",
+            changed_nothing=True,
         )
 
 

@@ -302,7 +302,7 @@ async def test_after_silence_a_repeated_rollback_uses_ssh_and_names_its_release(
     await bed.owner.rollback()
     await bed.owner.rollback()
     assert bed.by_ssh == ["b", ""]
-    with pytest.raises(NodeUnreachable, match="nothing was changed"):
+    with pytest.raises(NodeUnreachable, check=lambda error: error.changed_nothing):
         await bed.owner.deploy_commit(PACKED)
 
 

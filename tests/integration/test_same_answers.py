@@ -235,7 +235,7 @@ async def test_the_code_of_two_owners_never_shares_a_session(shop: Shop) -> None
     await shop.had(OWNERS.format("clerk", "shop"))
     before = await shop.dump(shop.pair.old)
     await shop.sql("DROP TABLE of_shop, of_clerk, plain_clerk")
-    with pytest.raises(RequestWrong, match=r"nothing was changed.*get the rights of the role"):
+    with pytest.raises(RequestWrong, match=r"the database .* is unchanged.*get the rights of the role"):
         await shop.pair.restore("s.of_shop", "s.of_clerk")
     assert (await shop.pair.restore("s.of_shop", "s.plain_clerk")).missing_descriptions == []
     assert (await shop.pair.restore("s.of_clerk")).missing_descriptions == []

@@ -91,7 +91,7 @@ async def test_the_database_is_the_same_again_after_each_kind_of_drop(pair: Pair
     async def fails(restorer: Restorer) -> None:
         await restorer.run_privileged("DELETE FROM s.orders", "SELECT 1 / 0")
 
-    with pytest.raises(RequestWrong, match=r"nothing was changed.*division by zero"):
+    with pytest.raises(RequestWrong, match=r"the database .* is unchanged.*division by zero"):
         await pair.tables.apply(plan, PointOfNoReturn(), then=fails)
     assert await pair.sql("SELECT to_regnamespace('s')") == ""
     assert (await pair.tables.apply(plan, PointOfNoReturn())).objects == plan.expected.objects

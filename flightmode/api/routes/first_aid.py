@@ -125,7 +125,7 @@ class FirstAidRoutes:
         asked = set((await bodies.parse_body(request, AidBody)).remedies)
         chosen = tuple(each.id for each in self.current_remedies() if each.id in asked and not each.obstacle)
         if not chosen:
-            raise RequestUnknown("nothing was done: that remedy would not help now", hint=COMMAND)
+            raise RequestUnknown("that remedy would not help now, so it was not applied", hint=COMMAND)
         answered = {each.wish for each in self._list_applied_remedies()}
         self._requests = [each for each in self._pending_requests() if each[1].id not in answered]
         pending = next((each for _, each in self._requests if each.remedies == chosen), None)

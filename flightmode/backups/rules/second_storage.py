@@ -278,10 +278,10 @@ def check_storage_change(answer: BackupsAnswer, place: str) -> str | None:
     if has_failed:
         return f"the new first storage may lack some history: {shortfall}"
     text = (
-        f"the second storage can't become the first yet: {shortfall}. Nothing was changed. Run the command "
+        f"the second storage can't become the first yet: {shortfall}. Run the command "
         "again when `flightmode backup list` says that it has everything"
     )
-    raise RequestWrong(text, hint="flightmode backup list")
+    raise RequestWrong(text, hint="flightmode backup list", changed_nothing=True)
 
 
 def describe_second_shortfall(answer: BackupsAnswer) -> str | None:

@@ -64,7 +64,7 @@ def first_aid(
         (err if json else out).print(describe_remedy(each))
     if plan and not dry_run:
         if not (yes or _ask_confirmation()):
-            raise NotConfirmed("nothing was changed", hint="flightmode first-aid --yes")
+            raise NotConfirmed("you have not confirmed it", hint="flightmode first-aid --yes", changed_nothing=True)
         acts = asyncio.run(apply(seen, plan))
         if earlier:
             running = {x.id for x in asyncio.run(look()).acts if x.outcome is RemedyOutcome.RUNNING}

@@ -95,8 +95,8 @@ def fly(
     if not go and not anyway:
         is_broken = any(each.must_be_fixed for each in found)
         what = "fix the NO-GO items" if is_broken else "wait until everything is known"
-        text = f"nothing was changed: {what}, or add --anyway"
-        raise NotConfirmed(text, hint="flightmode fly --help")
+        text = f"{what}, or add --anyway"
+        raise NotConfirmed(text, hint="flightmode fly --help", changed_nothing=True)
     done = asyncio.run(preflight_fly_land.start_flight(cluster_dir, until_s))
     if json:
         print_json(done)

@@ -206,7 +206,7 @@ def destroy(
         err.print(f"{cluster_dir.path.absolute()} lists these machines: {machines}")
     said = name or typer.prompt(f"Type the cluster's name ({asked}) to take it down", err=True)
     if said.strip() != asked:
-        raise NotConfirmed("that is not the cluster's name; nothing was done")
+        raise NotConfirmed("that is not the cluster's name", changed_nothing=True)
     done = asyncio.run(
         destroy_cluster(
             cluster_dir,

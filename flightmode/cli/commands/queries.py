@@ -135,14 +135,16 @@ def _stop_session(connect: Connect, pid: int, action: StopAction, *, yes: bool, 
     check_may_stop(session, action)
     if yes and answers.failures:
         silent_nodes = " and ".join(answers.failures)
-        text = (
-            f"nothing was done, because {silent_nodes} could not be asked for a session {pid}: choose one with --node"
-        )
-        raise RequestWrong(text, hint=sh(t"flightmode queries --{action} {pid} --node {node}"))
+        text = f"{silent_nodes} could not be asked for a session {pid}: choose one with --node"
+        raise RequestWrong(text, hint=sh(t"flightmode queries --{action} {pid} --node {node}"), changed_nothing=True)
     _report_failures(answers)
     is_cancel = action is StopAction.CANCEL
     if not (yes or _confirm(f"Cancel this statement on {node}?" if is_cancel else f"End this session on {node}?")):
-        raise NotConfirmed("nothing was changed", hint=sh(t"flightmode queries --{action} {pid} --node {node} --yes"))
+        raise NotConfirmed(
+            "you have not confirmed it",
+            hint=sh(t"flightmode queries --{action} {pid} --node {node} --yes"),
+            changed_nothing=True,
+        )
 
     async def stop() -> StopOutcome:
         async with connect() as cluster:

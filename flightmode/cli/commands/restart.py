@@ -72,7 +72,7 @@ def reinit(
     loss = check_data_dispensable(asyncio.run(fetch_status()), name, drop_commits=drop_commits, is_leaving=False)
     err.print(loss, markup=False)
     if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
-        raise NotConfirmed("nothing was done")
+        raise NotConfirmed("you have not confirmed it", changed_nothing=True)
     more = {"drop_commits": True} if drop_commits else {}
     _request_for_each_node(cluster_dir, tls, "/reinit", (name,), wait, json=json, **more)
 

@@ -66,9 +66,9 @@ async def _confirm_losses(cluster: ClusterClient, target: str | None, *, yes: bo
     if not losses.slots:
         return
     if not yes and (json or not sys.stdin.isatty()):
-        text = "\n  ".join(("nothing was done:", *losses.slots, "To switch over anyway, add --yes"))
-        raise NotConfirmed(text, hint="flightmode switchover --help")
+        text = "\n  ".join((*losses.slots, "To switch over anyway, add --yes"))
+        raise NotConfirmed(text, hint="flightmode switchover --help", changed_nothing=True)
     if not json:
         err.print("\n".join(losses.slots), markup=False)
     if not yes and not typer.confirm("Switch over anyway?", err=True):
-        raise NotConfirmed("nothing was done", hint="flightmode switchover --help")
+        raise NotConfirmed("you have not confirmed it", hint="flightmode switchover --help", changed_nothing=True)

@@ -69,7 +69,9 @@ def undo(
             show_plan(err if json else out, plan)
         if asks and not await _ask_confirmation():
             options = (" --merge" if merge else "") + (" --overwrite" if overwrite else "")
-            raise NotConfirmed("nothing was changed", hint=f"flightmode undo {wanted}{options} --yes")
+            raise NotConfirmed(
+                "you have not confirmed it", hint=f"flightmode undo {wanted}{options} --yes", changed_nothing=True
+            )
         return not dry_run
 
     chosen = row_states_to_undo(merge=merge, overwrite=overwrite)

@@ -52,9 +52,10 @@ def update_entry_machines(text: str, before: Config, out: str, joining: Mapping[
     if not machines:
         what = "web entry" if before.entry.domains else "application"
         raise RequestWrong(
-            f"{out} has the only {what}, and the new machine can't take its place. Nothing was "
-            "changed. First add another machine to entry.machines",
+            f"{out} has the only {what}, and the new machine can't take its place. "
+            "First add another machine to entry.machines",
             hint="flightmode provision",
+            changed_nothing=True,
         )
     document = tomlkit.parse(text)
     entry, data = cast(Table, document.get("entry", tomlkit.table())), document.unwrap()

@@ -82,8 +82,8 @@ class RestoreTerms:
         paused."""
         state, revision = await self.read_cluster_state()
         if (state.term, state.leader) != (term, self.me) or state.pause is None:
-            text = f"{state.leader} now leads term {state.term}: nothing was changed, try again"
-            raise RequestRefused(text, hint="flightmode status")
+            text = f"{state.leader} now leads term {state.term}: try again"
+            raise RequestRefused(text, hint="flightmode status", changed_nothing=True)
         return state, revision
 
     async def begin_restored_term(self, after: int, wall_s: float, timeline: int) -> int:
@@ -173,8 +173,8 @@ class InPlaceRestore:
         ours = await self.restoring.server.read_wal_position()
         restored = await self.restoring.scratch.read_wal_position()
         if ours is None or restored.history.timeline <= ours.history.timeline + 1:
-            text = "another node has been the leader in the meantime: nothing was changed, try again"
-            raise MomentUnreachable(text, hint="flightmode status")
+            text = "another node has been the leader in the meantime: try again"
+            raise MomentUnreachable(text, hint="flightmode status", changed_nothing=True)
         return restored.history.timeline
 
     async def _swap_data_dir(

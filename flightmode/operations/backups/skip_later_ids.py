@@ -148,7 +148,7 @@ class LaterIds:
         primary = reading.wal.primary
         written = None if primary is None else await LocalWal(primary).read_wal_position()
         if primary is None or written is None or written.history != reading.history:
-            raise PostgresError("this node's PostgreSQL has not stayed the primary: nothing was changed, try again")
+            raise PostgresError("this node's PostgreSQL has not stayed the primary: try again", changed_nothing=True)
         await self._read_until(reading, written.position)
         await self.read_live_sequences(primary)
 

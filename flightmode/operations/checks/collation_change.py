@@ -51,7 +51,7 @@ async def check_collations(
     )
     if not reindex_later:
         choice = f"To go ahead, add --reindex-later. Or use a machine with the operating system of {primary}"
-        raise HostUnfit(f"nothing was changed:\n  {text}.\n  {choice}", hint="flightmode explain FM678")
+        raise HostUnfit(f"{text}.\n  {choice}", hint="flightmode explain FM678", changed_nothing=True)
     report(Caution(text))
 
 

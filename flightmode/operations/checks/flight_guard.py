@@ -31,10 +31,10 @@ async def require_no_flight(
     unknown = await _refuse_during_flight(cluster_dir, tls)
     if unknown and cluster_dir.config.people and not is_new:
         text = (
-            "can't check whether the owner is flying, so nothing was changed. To repair the "
+            "can't check whether the owner is flying. To repair the "
             f"cluster anyway, add --during-flight. Cause: {unknown.message}"
         )
-        raise RequestWrong(text, hint=unknown.hint_text)
+        raise RequestWrong(text, hint=unknown.hint_text, changed_nothing=True)
     if not unknown and not during_drill:
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(tls, None)) as cluster:
             for part in load_hooks(ReportHooks, cluster_dir.config):

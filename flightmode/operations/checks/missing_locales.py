@@ -45,7 +45,7 @@ async def check_locales(
     """
     found = await _find_missing_locales(config, [name], others, remotes, report)
     if missing := [each for each, recipe in found.get(name, {}).items() if recipe is None]:
-        raise HostUnfit(f"nothing was changed:\n  {_describe_missing_locale(name, missing)}")
+        raise HostUnfit(_describe_missing_locale(name, missing), changed_nothing=True)
 
 
 async def plan_locales(

@@ -48,6 +48,6 @@ def check_round_trips(
     with_new = {pair: each_s for pair, each_s in measured.items() if {*pair} & {*new}}
     for finding in check_timing_vs_latency(policy, with_new):
         hint = f"flightmode explain {finding.code}"
-        raise HostUnfit(f"nothing was changed:\n  {finding.what}", hint=hint)
+        raise HostUnfit(finding.what, hint=hint, changed_nothing=True)
     for finding in check_timing_vs_latency(policy, measured):
         report(Caution(finding.what))

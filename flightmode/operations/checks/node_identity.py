@@ -58,11 +58,11 @@ async def check_no_node_moved(cluster_dir: ClusterDir, lost: Collection[str] = (
     refuse_moved_nodes(found, known)
     if gone:
         text = (
-            f"etcd runs without {' and '.join(gone)}: nothing was changed. A removed member of "
+            f"etcd runs without {' and '.join(gone)}. A removed member of "
             "etcd can't start again: replace each of these nodes"
         )
         hint = sh(t"flightmode node replace {gone[0]} --config {cluster_dir.path}")
-        raise RequestWrong(text, hint=hint)
+        raise RequestWrong(text, hint=hint, changed_nothing=True)
     return known
 
 
@@ -71,15 +71,17 @@ def refuse_moved_nodes(found: Mapping[str, str], known: Sequence[EtcdMember]) ->
     if not found:
         return
     name = next((each for each in found if find_member_id(known, each) is not None), None)
-    told = f"{'; '.join(found.values())}: nothing was changed"
+    moves = "; ".join(found.values())
     if name is None:
         text = (
-            f"{told}. If a node was replaced since this file was written, use the newer file. "
+            f"{moves}. If a node was replaced since this file was written, use the newer file. "
             "Otherwise undo the edit: an edit can't rename or add a node. `node replace OLD --by "
             "NEW=HOST` replaces a node, `node add NEW=HOST` adds a third database node"
         )
-        raise RequestWrong(text, hint="flightmode node --help")
-    raise RequestWrong(f"{told}. {advise_on_edited_host(name)}", hint="flightmode node replace --help")
+        raise RequestWrong(text, hint="flightmode node --help", changed_nothing=True)
+    raise RequestWrong(
+        f"{moves}. {advise_on_edited_host(name)}", hint="flightmode node replace --help", changed_nothing=True
+    )
 
 
 def check_no_node_edited(cluster_dir: ClusterDir) -> None:
@@ -91,13 +93,13 @@ def check_no_node_edited(cluster_dir: ClusterDir) -> None:
         path = cluster_dir.home / "nodes" / name / "tls" / "node.crt"
         if not path.exists():
             text = (
-                f"nothing was changed: {name} has no certificate in {path.parent}. Have you renamed a node? "
+                f"{name} has no certificate in {path.parent}. Have you renamed a node? "
                 "Undo the edit. If only the file is lost, run `flightmode init --renew` first"
             )
-            raise RequestWrong(text, hint="flightmode node --help")
+            raise RequestWrong(text, hint="flightmode node --help", changed_nothing=True)
         if str(ip_address(node.host)) not in read_certificate_hosts(path):
-            text = f"nothing was changed: {name} had another address. {advise_on_edited_host(name, (), node.host)}"
-            raise RequestWrong(text, hint="flightmode node replace --help")
+            text = f"{name} had another address. {advise_on_edited_host(name, (), node.host)}"
+            raise RequestWrong(text, hint="flightmode node replace --help", changed_nothing=True)
 
 
 _EMPTY = f"[ -e {ETCD_DATA}/member ] || echo empty"
@@ -114,12 +116,12 @@ async def check_etcd_data_present(
     for name in served & remotes.keys():
         if (await remotes[name].run(_EMPTY)).out.strip() == "empty":
             text = (
-                f"nothing was changed: {name} was a member of etcd, but has no etcd data. Its "
+                f"{name} was a member of etcd, but has no etcd data. Its "
                 "machine was reinstalled, or its disk was wiped. It can't start as the old member: "
                 "replace the node"
             )
             hint = sh(t"flightmode node replace {name} --config {cluster_dir.path}")
-            raise HostUnfit(text, hint=hint)
+            raise HostUnfit(text, hint=hint, changed_nothing=True)
 
 
 async def _fetch_etcd_members(cluster_dir: ClusterDir, until_s: float) -> Sequence[EtcdMember]:

@@ -48,7 +48,7 @@ async def check_ports(
     for words in found.cautions:
         report(Caution(words))
     if found.refusals:
-        raise HostUnfit("\n  ".join(("nothing was changed:", *found.refusals)))
+        raise HostUnfit("\n  ".join(found.refusals), changed_nothing=True)
     report(found.summary)
     new = [name for name in seen if seen[name].is_new]
     check_round_trips(config, found.trips, new, report, tried=seen)

@@ -49,7 +49,7 @@ def check_keys_exchanged(secrets: Path, kind: BackupStorageKind, plans: Sequence
         first, second = secrets / name, secrets / SECOND_FILES[name]
         if second.exists() and first.read_bytes().strip() != second.read_bytes().strip():
             text = (
-                f"[backup] now names the second storage, but {first} is still the old storage's. Nothing was "
-                f"changed. Exchange that file with {second.name}, and run the command again"
+                f"[backup] now names the second storage, but {first} is still the old storage's. "
+                f"Exchange that file with {second.name}, and run the command again"
             )
-            raise RequestWrong(text, hint=sh(t"ls -l {secrets}"))
+            raise RequestWrong(text, hint=sh(t"ls -l {secrets}"), changed_nothing=True)

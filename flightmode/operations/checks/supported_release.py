@@ -45,7 +45,8 @@ async def require_supported_release(cluster_dir: ClusterDir, *, needed: Collecti
     repository = find_repository(distribution("flightmode").read_text("direct_url.json"))
     has_new_ca = old_ca_path(cluster_dir.path).exists()
     toml = str(cluster_dir.path.absolute())
-    raise ClusterTooOld(describe_required_upgrade(required, repository, toml, has_new_ca=has_new_ca))
+    text = describe_required_upgrade(required, repository, toml, has_new_ca=has_new_ca)
+    raise ClusterTooOld(text, changed_nothing=True)
 
 
 async def _read_upgrade_state(cluster_dir: ClusterDir, name: str) -> UpgradeState | None:

@@ -116,7 +116,7 @@ class PasswordChange:
             return False
         if not await self._role_has_password(old):
             text = f"the role {self.role} does not have the password in secrets/{self._secret_name}"
-            raise self._build_error(f"{text}. Nothing was changed")
+            raise PasswordNotChanged(text, hint=self._retry_command, changed_nothing=True)
         await self._write_secret_file(self._secret_name + BOTH, f"{old}\n{new}\n")
         return True
 

@@ -27,7 +27,7 @@ def refuse_keyless_copy(toml: Path, *, other_way: str = "") -> None:
         return
     text = (
         f"this copy of the cluster's directory has no keys: {toml.absolute().parent} has the settings, but no ca/ "
-        "and no operator/. Git leaves them out on purpose. Nothing was changed.\n"
+        "and no operator/. Git leaves them out on purpose.\n"
         f"{other_way}"
         "If another computer has the whole directory, copy it from there.\n"
         "If it is lost, a database node makes a new one (docs/how-to/lost-directory.md):\n"
@@ -36,7 +36,7 @@ def refuse_keyless_copy(toml: Path, *, other_way: str = "") -> None:
         "3. Check the logins in its flightmode.toml, and add what the node lacked, such as app.secrets_file.\n"
         f"4. Here: {sh(t'flightmode certs renew --config {toml}')}"
     )
-    raise FileMissing(text, hint="flightmode regain --help")
+    raise FileMissing(text, hint="flightmode regain --help", changed_nothing=True)
 
 
 def find_keyless_copy(tomls: Iterable[Path]) -> Path | None:

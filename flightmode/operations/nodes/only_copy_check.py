@@ -24,18 +24,18 @@ def check_data_dispensable(status: Status, name: str, *, drop_commits: bool, is_
         f" What {each.name} has is unknown: it does not answer." for each in status.nodes if not each.heard
     )
     if lost and not drop_commits:
-        text = f"nothing was done: {name} has {lost}.{silent} Save those commits, or add --drop-commits"
-        raise RequestRefused(text, hint=StandbyWasAhead.hint)
+        text = f"{name} has {lost}.{silent} Save those commits, or add --drop-commits"
+        raise RequestRefused(text, hint=StandbyWasAhead.hint, changed_nothing=True)
     if lost:
         return f"The cluster gives up what {name} has: {lost}.{silent}"
     # A leader hands over first.
     is_in_step = node.streaming or (status.state is not None and status.state.leader == name)
     if node.only_here is None and is_leaving and not (drop_commits or is_in_step):
         text = (
-            f"nothing was done: it is unknown whether {name} has commits that the primary lacks.{silent} "
+            f"it is unknown whether {name} has commits that the primary lacks.{silent} "
             "Wait until it follows the primary, or add --drop-commits"
         )
-        raise RequestRefused(text, hint="flightmode status")
+        raise RequestRefused(text, hint="flightmode status", changed_nothing=True)
     if node.only_here is None:
         return f"It is unknown whether {name} has commits that the primary lacks.{silent}"
     return f"No acknowledged commit is lost with the data of {name}.{silent}"
@@ -50,19 +50,19 @@ def is_witness_store_unseen(status: Status, name: str) -> bool:
 def _check_witness(status: Status, name: str, *, may_drop: bool) -> str:
     if is_witness_store_unseen(status, name) and not may_drop:
         text = (
-            f"nothing was done: it is unknown whether {name} has WAL that the primary lacks. "
+            f"it is unknown whether {name} has WAL that the primary lacks. "
             "Wait until it gets the primary's WAL again, or add --drop-commits"
         )
-        raise RequestRefused(text, hint="flightmode explain FM692")
+        raise RequestRefused(text, hint="flightmode explain FM692", changed_nothing=True)
     logs = None if status.witness_wal is None else status.witness_wal.older_logs
     if logs is None:
         return f"It is unknown whether {name} has WAL that the primary lacks."
     if logs and not may_drop:
         text = (
-            f"nothing was done: {name} keeps {format_count(logs, 'older log')} of WAL, perhaps with the only copy of "
+            f"{name} keeps {format_count(logs, 'older log')} of WAL, perhaps with the only copy of "
             "some commits. Move that WAL to another machine, or add --drop-commits"
         )
-        raise RequestRefused(text, hint="flightmode explain FM692")
+        raise RequestRefused(text, hint="flightmode explain FM692", changed_nothing=True)
     if logs:
         return f"{name} leaves with {format_count(logs, 'older log')} of WAL: see `flightmode explain FM692`."
     return f"No acknowledged commit is lost with the WAL of {name}."

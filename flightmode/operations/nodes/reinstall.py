@@ -168,9 +168,9 @@ def require_ca_key(cluster_dir: ClusterDir, name: str) -> None:
     """Raise BundleMissing without the CA's key, because the old disk would keep the rights of a node."""
     key = find_missing_ca_key(cluster_dir.home)
     if key is not None:
-        text = f"nothing was changed: revoking the certificate on the old disk of {name} needs {key}. "
+        text = f"revoking the certificate on the old disk of {name} needs {key}. "
         text += "Put that file back for this one run. If it is lost, regain the cluster's directory"
-        raise BundleMissing(text, hint="flightmode regain --help")
+        raise BundleMissing(text, hint="flightmode regain --help", changed_nothing=True)
 
 
 def replace_old_certificate(cluster_dir: ClusterDir, name: str) -> None:
@@ -288,7 +288,7 @@ async def check_etcd_version(name: str, remote: RemoteHost, health: Iterable[obj
     """Raise HostUnfit if this machine would get an etcd that can't join the members in `health`."""
     versions = (each.version for each in health if isinstance(each, EtcdHealth))
     if (wrong := find_version_conflict((await remote.run(OFFERED)).out, versions)) is not None:
-        raise HostUnfit(f"nothing was changed:\n  {name} {wrong}")
+        raise HostUnfit(f"{name} {wrong}", changed_nothing=True)
 
 
 async def clear_old_etcd_state(

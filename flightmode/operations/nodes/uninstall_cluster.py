@@ -112,9 +112,9 @@ async def _check_hosts_trust_our_ca(
         if trusts_only_foreign_cas(each, ran.out.encode())
     ]
     if strange:
-        text = "\n  ".join(("nothing was done:", *strange, _WHOSE))
+        text = "\n  ".join((*strange, _WHOSE))
         hint = sh(t"flightmode destroy --lost-directory --config {cluster_dir.path}")
-        raise HostUnfit(text, hint=hint)
+        raise HostUnfit(text, hint=hint, changed_nothing=True)
 
 
 @asynccontextmanager
@@ -131,11 +131,13 @@ async def _connect_to_all_hosts(
             except HostUnreachable as away:
                 silent[host.name] = away.message
         if silent:
-            text = "\n  ".join(("nothing was done:", *silent.values()))
+            text = "\n  ".join(silent.values())
             if not links:
                 # This machine's network or key is a likelier cause than the death of all hosts.
-                raise HostUnreachable(text, hint=f"ssh {cluster_dir.ssh_arguments(hosts[0].host)}")
+                raise HostUnreachable(
+                    text, hint=f"ssh {cluster_dir.ssh_arguments(hosts[0].host)}", changed_nothing=True
+                )
             left_out = [word for name in (*without, *silent) for word in ("--without", name)]
             hint = sh(t"flightmode destroy {left_out} --config {cluster_dir.path}")
-            raise HostUnreachable(text, hint=hint)
+            raise HostUnreachable(text, hint=hint, changed_nothing=True)
         yield links

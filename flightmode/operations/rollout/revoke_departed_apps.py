@@ -36,8 +36,10 @@ async def revoke_departed_apps(
     blank = [name for name in staying if name in remotes and await is_blank_host(name, remotes[name])]
     key = find_missing_ca_key(home)
     if key is not None and blank and not is_new:  # A restore must not wait for that key.
-        text = f"nothing was changed: {blank[0]} is a new machine, and its new certificate needs {key}. "
-        raise BundleMissing(f"{text}Put that file back for this one run", hint="flightmode provision")
+        text = f"{blank[0]} is a new machine, and its new certificate needs {key}. "
+        raise BundleMissing(
+            f"{text}Put that file back for this one run", hint="flightmode provision", changed_nothing=True
+        )
     departed = [name for name in certified if name in blank or name not in staying]
     for name in departed:
         record_left_secrets(cluster_dir.path, name)

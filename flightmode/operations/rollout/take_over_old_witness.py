@@ -145,7 +145,7 @@ async def _refuse_unfit_machines(cluster_dir: ClusterDir, names: Sequence[str], 
     """Plan the other machines, so that their refusals come before any change.  Only a freed witness can be planned."""
     config, toml = cluster_dir.config, cluster_dir.path.absolute()
     if problem := describe_shared_user(config):
-        raise HostUnfit(f"nothing was changed:\n  {problem}")
+        raise HostUnfit(problem, changed_nothing=True)
     hosts = [build_desired_host(config, name, load_host_bundle(config, toml, name)) for name in names]
     async with connect_to_hosts(cluster_dir, hosts) as remotes:
         report(f"checking {', '.join(names)} before the witness is changed")
@@ -165,11 +165,11 @@ async def _refuse_living_cluster(cluster_dir: ClusterDir, witness: SshHost) -> N
         return
     why = escape_unprintable(sign or found.err.strip().rpartition("\n")[2])
     text = (
-        f"{witness.name} may be the witness of a cluster that still runs ({why}): nothing was changed. "
+        f"{witness.name} may be the witness of a cluster that still runs ({why}). "
         "A database node that has survived has newer data than the backups. To give that cluster up, turn its "
         f"database nodes off, delete {TOML} on {witness.name}, and run this command again"
     )
-    raise RequestWrong(text, hint="flightmode explain two-machines-gone")
+    raise RequestWrong(text, hint="flightmode explain two-machines-gone", changed_nothing=True)
 
 
 async def _refuse_serving_witness(cluster_dir: ClusterDir, witness: SshHost) -> None:
@@ -183,14 +183,14 @@ async def _refuse_serving_witness(cluster_dir: ClusterDir, witness: SshHost) -> 
     if found.out.strip() == etcd_quorum_probe.ALONE:
         return
     if found.out.strip() == etcd_quorum_probe.MAJORITY:
-        text = f"{witness.name} is the witness of a cluster that still runs: nothing was changed. Name another machine"
-        raise RequestWrong(text, hint="sensible-editor flightmode.toml")
+        text = f"{witness.name} is the witness of a cluster that still runs. Name another machine"
+        raise RequestWrong(text, hint="sensible-editor flightmode.toml", changed_nothing=True)
     why = found.err.strip().rpartition("\n")[2]
     text = (
-        f"{witness.name} may be the witness of a cluster that still runs ({why}): nothing was changed. "
+        f"{witness.name} may be the witness of a cluster that still runs ({why}). "
         f"If that cluster is gone, type `systemctl stop {ETCD}` on {witness.name}, and run this command again"
     )
-    raise RequestWrong(text, hint="flightmode explain everything-is-gone")
+    raise RequestWrong(text, hint="flightmode explain everything-is-gone", changed_nothing=True)
 
 
 async def _copy_wal(

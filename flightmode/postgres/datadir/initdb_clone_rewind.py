@@ -60,7 +60,7 @@ _POLL_S = 0.02
 async def initdb(config: PostgresConfig) -> None:
     """Create a cluster at `data_dir`.  Raises DataInTheWay, PostgresCommandFailed."""
     if not await run_in_thread(durable_file_operations.is_empty, config.data_dir):
-        text = f"{config.data_dir} is not empty; nothing was changed"
+        text = f"{config.data_dir} is not empty, and was left as it is"
         raise DataDirNotEmpty(text, hint=sh(t"flightmode adoptable {config.data_dir}"))
     beside = _sibling_path(config, "initdb")
     password = config.socket_dir / "initdb.password"

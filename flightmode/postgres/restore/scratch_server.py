@@ -413,7 +413,7 @@ class ScratchServer:
     def check_data_dir_empty(self) -> None:
         """Raise DataInTheWay if this node's data directory is not empty."""
         if not durable_file_operations.is_empty(self._own.data_dir):
-            text = f"{self._own.data_dir} is not empty; nothing was changed"
+            text = f"{self._own.data_dir} is not empty, and was left as it is"
             raise DataDirNotEmpty(text, hint=sh(t"ls {self._own.data_dir}"))
 
     def _remove_restore_settings(self) -> None:

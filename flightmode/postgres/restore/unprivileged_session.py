@@ -278,7 +278,7 @@ class Restorer:
     async def _check_owns_nothing(self) -> None:
         """A function or a view of this role would lend its next rights to the one who made it."""
         if owned := await self.session.query_value(_OWNED):
-            raise PostgresError(f"nothing was changed, because {owned} would have no owner")
+            raise PostgresError(f"{owned} would have no owner", changed_nothing=True)
 
     async def _reload_index_expressions(self, tables: Sequence[str]) -> None:
         """Make the session read the expressions of these tables' indexes and keys again.

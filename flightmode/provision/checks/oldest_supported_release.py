@@ -116,7 +116,7 @@ def describe_required_upgrade(required: RequiredUpgrade, repository: str | None,
     steps.append(f"flightmode upgrade {config}")
     return "\n  ".join(
         (
-            f"nothing was changed: this version needs a cluster that has finished its upgrade to {OLDEST_VERSION}:",
+            f"this version needs a cluster that has finished its upgrade to {OLDEST_VERSION}:",
             *required.reasons,
             "Upgrade in these steps:" if repository else "In a clone of Flightmode's repository, take these steps:",
             *(f"{number}. {step}" for number, step in enumerate(steps, start=1)),

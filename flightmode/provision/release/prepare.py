@@ -85,8 +85,9 @@ def choose_builder(
     if not able:
         problems = "".join(f"\n  {each.name} {each.reason_cannot_compile}" for each in fitting)
         raise HostUnfit(
-            f"nothing was changed: one of these hosts must compile Flightmode for {kind}, and none "
-            f"can. Add memory or disk space to one, or name a compiled wheel in {READY}:{problems}"
+            f"one of these hosts must compile Flightmode for {kind}, and none "
+            f"can. Add memory or disk space to one, or name a compiled wheel in {READY}:{problems}",
+            changed_nothing=True,
         )
 
     def rank_host(host: BuildHost) -> tuple[int, ...]:

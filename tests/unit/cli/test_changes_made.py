@@ -6,8 +6,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.changes_made import admit_changes, note_change
-from flightmode.errors import StoreUnknown
+from flightmode.changes_made import note_change
+from flightmode.cli.error_output import word_message
+from flightmode.errors import HostUnfit, StoreUnknown
 from flightmode.operations.clients import submit_and_await_request
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, submit_and_wait
 from flightmode.operations.credentials.renew_certificates import issue_certificates
@@ -19,7 +20,7 @@ from flightmode.pki.revocation import revoke_node_certificates
 from flightmode.store.etcd_members import EtcdMembers
 from tests.unit.provision.plan_setup import CONFIG
 
-CLAIM = "nothing was changed"
+REFUSAL = HostUnfit("ams is slow", changed_nothing=True)
 
 
 @pytest.fixture
@@ -33,27 +34,27 @@ def cluster_dir(tmp_path: Path) -> ClusterDir:
 async def test_a_removed_member_of_etcd_counts(failure: Exception | None, change: str) -> None:
     with suppress(StoreUnknown):
         await EtcdMembers(Mock(send_write=AsyncMock(side_effect=failure)), ()).remove(7)
-    assert f"etcd: {change} a member" in admit_changes(CLAIM)
+    assert f"etcd: {change} a member" in word_message(REFUSAL)
 
 
 def test_new_and_revoked_certificates_and_passwords_count(cluster_dir: ClusterDir) -> None:
     issue_certificates(cluster_dir)
-    assert "issue new keys and certificates" in admit_changes(CLAIM)
+    assert "issue new keys and certificates" in word_message(REFUSAL)
     revoke_node_certificates(cluster_dir.home, "ams")
-    assert "revoke the earlier certificates of ams" in admit_changes(CLAIM)
+    assert "revoke the earlier certificates of ams" in word_message(REFUSAL)
     record_password_change(cluster_dir.home / "secrets", "app")
-    assert "begin a change of secrets (app)" in admit_changes(CLAIM)
+    assert "begin a change of secrets (app)" in word_message(REFUSAL)
 
 
 async def test_a_request_that_was_carried_out_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(submit_and_await_request, "_fetch_outcome", AsyncMock(return_value={"ok": True}))
     cluster = Mock(post=AsyncMock(return_value=Mock(body={"id": "1", "expires_wall_s": 0.0})))
     await submit_and_wait(cluster, OperatorRequest("/switchover", {}, 10.0))
-    assert "/switchover" in admit_changes(CLAIM)
+    assert "/switchover" in word_message(REFUSAL)
 
 
 def test_a_change_in_the_copy_of_a_preview_does_not_count(cluster_dir: ClusterDir) -> None:
     with open_draft(cluster_dir, Mock()) as (draft, _):
         record_password_change(draft.home / "secrets", "app")
         note_change("reboot", "ams")
-    assert admit_changes(CLAIM).splitlines()[2:] == ["  ams: reboot"]
+    assert word_message(REFUSAL).splitlines()[2:] == ["  ams: reboot"]

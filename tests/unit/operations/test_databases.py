@@ -187,6 +187,6 @@ async def test_a_change_that_some_client_would_notice_is_refused(here: ClusterDi
         with pytest.raises(RequestWrong, match=words):
             check_changeable(there.config, role, direct_clients_may_fail=False)
     cluster.verifier = scram_verifier.make_verifier("set by hand")
-    with pytest.raises(PasswordNotChanged, match="Nothing was changed"):
+    with pytest.raises(PasswordNotChanged, check=lambda error: error.changed_nothing):
         await PasswordChange(here, cluster, "app", 1.0, ignore_progress).begin()
     assert cluster.told == []

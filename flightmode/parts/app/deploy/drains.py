@@ -56,10 +56,11 @@ class DeployTraffic:
         """
         if silence := await self._find_node_failure():
             raise NodeUnreachable(
-                "no machine can be drained, so nothing was changed. Repair the nodes first, or go "
+                "no machine can be drained. Repair the nodes first, or go "
                 "back one release with `flightmode rollback`, which works without them.\n"
                 f"Cause: {silence.message}",
                 hint=silence.hint_text,
+                changed_nothing=True,
             ) from silence
 
     async def _find_node_failure(self) -> FlightmodeError | None:

@@ -75,8 +75,8 @@ class Deployer:
             text = f"{self.cluster_dir.path} has no [entry] and no [app], so there is nothing to drain"
             raise RequestWrong(text, hint="flightmode deploy --help")
         if shutil.which(words[0]) is None:
-            text = f"{words[0]} is not an executable file, so nothing was changed"
-            raise RequestWrong(text, hint=shlex.join(["ls", "-l", words[0]]))
+            text = f"{words[0]} is not an executable file"
+            raise RequestWrong(text, hint=shlex.join(["ls", "-l", words[0]]), changed_nothing=True)
         async with self._lock_machines() as change:
             machines = change.machines
             traffic = change.traffic

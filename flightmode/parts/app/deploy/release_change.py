@@ -89,7 +89,7 @@ class ReleaseChange:
         release = next_step.find_rollback_release(record)
         if named and named != release:
             text = f"the releases have changed: a rollback would now go to {release}, not to {named}"
-            raise NoEarlierRelease(f"{text}.\nNothing was changed.", hint="flightmode status")
+            raise NoEarlierRelease(text, hint="flightmode status", changed_nothing=True)
         return release
 
     async def roll_back(self, release: str, judge: Judge | None = None) -> DeployResult:

@@ -300,9 +300,10 @@ class DeployMachines:
                 ran = await self._acquire_after_catch_up(name, acquire)
                 if ran.status == lock_scripts.BUSY:
                     raise DeployBusy(
-                        f"{ran.out.strip()} is deploying to {name} now, so nothing was changed.\n"
+                        f"{ran.out.strip()} is deploying to {name} now.\n"
                         "Wait until that has ended. If that computer has lost its network, "
-                        f"this takes {lock_scripts.LEASE_S} s."
+                        f"this takes {lock_scripts.LEASE_S} s.",
+                        changed_nothing=True,
                     )
                 if ran.status != 0:
                     raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(ran)}")
@@ -429,7 +430,7 @@ async def open_links(
 def build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
     """Return the error for a machine that does not answer at the start."""
     remedy = f"Start that machine, or repeat the command with `{sh(t'--without {name}')}`."
-    return MachineLeftOut(f"{failure.message}.\nNothing was changed. {remedy}", hint=failure.hint_text)
+    return MachineLeftOut(f"{failure.message}.\n{remedy}", hint=failure.hint_text, changed_nothing=True)
 
 
 async def run_on_each[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:

@@ -286,7 +286,7 @@ class DrillRoutes:
             after = apply_hold(before.value, asked, wall_s)
             if after == before.value or await self.records.store_step(before, DrillStep(after)):
                 return _json_response(model.DrillsAnswer(wall_s, after), 202)
-        raise StoreUnknown("others keep changing the drills: nothing was changed")
+        raise StoreUnknown("others keep changing the drills, so the request was not stored")
 
     async def receive_writer_report(self, request: Request) -> Response:
         """Keep a report only while its proxy has orders, so that no proxy can fill etcd."""
@@ -318,7 +318,7 @@ class DrillRoutes:
             audit_entry = AuditEntry(who, what, self.agent.wall_s())
             if step is None or await self.records.store_step(before, step, audit_entry):
                 return
-        raise StoreUnknown("others keep changing the drills or the audit log: nothing was changed")
+        raise StoreUnknown("others keep changing the drills or the audit log, so the request was not stored")
 
     async def _build_plans(self, kinds: tuple[DrillKind, ...], drills: DrillsRecord) -> tuple[DrillPlan, ...]:
         look = await self._read_cluster_snapshot(drills)

@@ -32,8 +32,10 @@ def wanted_host_states(copy: ClusterDir) -> list[DesiredHost]:
 def raise_if_problems(problems: Sequence[str]) -> None:
     """Raise NotASpare if there is any problem."""
     if problems:
-        text = "\n  ".join(("these are no spare machines, so nothing was changed:", *problems))
-        raise NotASpare(f"{text}\nA drill needs bare machines, because it deletes its data there.")
+        text = "\n  ".join(("these are no spare machines:", *problems))
+        raise NotASpare(
+            f"{text}\nA drill needs bare machines, because it deletes its data there.", changed_nothing=True
+        )
 
 
 async def check_spares(production: ClusterDir, copy: ClusterDir, access: DisasterDrillAccess) -> None:
@@ -62,7 +64,7 @@ async def check_ca_file(file: NamedFile | None, copy: ClusterDir, access: Disast
     if ran.status != 0:
         here = file.problem or f"{file.source} is not on this computer"
         text = f"the drill needs the file of {file.setting_name}, but {copy.host_of(name)} has no {path}"
-        raise HostUnfit(f"nothing was changed: {text}, and {here}", hint=sh(t"ls -l {file.source}"))
+        raise HostUnfit(f"{text}, and {here}", hint=sh(t"ls -l {file.source}"), changed_nothing=True)
 
 
 async def claim_machines(copy: ClusterDir, access: DisasterDrillAccess) -> None:

@@ -171,7 +171,7 @@ class DisasterDrill:
         own, named = (await self.access.fetch_backup_info(self.planned.production), self.backup.backups_of)
         if own.stanza is not None and named not in (None, own.stanza):
             text = f"production's backups are {own.stanza}, so those of {named} would prove nothing"
-            raise RequestWrong(f"{text}. Nothing was changed", hint="flightmode backup list")
+            raise RequestWrong(text, hint="flightmode backup list", changed_nothing=True)
         return own
 
     async def _build_and_verify_copy(

@@ -25,7 +25,7 @@ async def _fetch_readiness(cluster: ClusterClient, config: Config) -> PartReadin
 
 async def _refuse_flight(cluster: ClusterClient) -> None:
     if (found := await _fetch_facts(cluster)) is not None:
-        refuse_during_drill(found.drills, "nothing was changed")
+        refuse_during_drill(found.drills)
 
 
 async def _refuse_change(cluster: ClusterClient) -> None:

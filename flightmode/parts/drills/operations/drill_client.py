@@ -139,13 +139,13 @@ def open_request_id(drills: DrillsRecord) -> str | None:
     return None if request is None else request.id
 
 
-def refuse_during_drill(drills: DrillsRecord, outcome: str) -> None:
-    """Raise DrillInTheWay if a drill runs or waits.  `outcome` begins the message."""
+def refuse_during_drill(drills: DrillsRecord, outcome: str = "") -> None:
+    """Raise DrillInProgress if a drill runs or waits.  `outcome` begins the message; by default, nothing changed."""
     if open_request_id(drills) is not None:
         running = drills.running
         what = "a drill" if running is None else f"the drill `{running.plan.kind}`"
-        text = f"{outcome}: {what} is running. Wait for it, or type `flightmode drill --abort`"
-        raise DrillInProgress(text)
+        text = f"{what} is running. Wait for it, or type `flightmode drill --abort`"
+        raise DrillInProgress(f"{outcome}: {text}" if outcome else text, changed_nothing=not outcome)
 
 
 def is_fault_on_or_pending(answer: DrillsAnswer) -> bool:

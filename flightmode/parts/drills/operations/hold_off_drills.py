@@ -36,7 +36,7 @@ def hold_drills(config: Path, command: str, *, is_urgent: bool = False) -> Itera
     try:
         answer = send_hold(config, asked)
         if answer is not None and is_fault_on(answer) and not is_urgent:
-            refuse_during_drill(answer.drills, "nothing was changed")
+            refuse_during_drill(answer.drills)
         # A thread, because a command may run several event loops, or wait for a person.
         threading.Thread(target=renew_hold, name="drill hold", daemon=True).start()
         yield

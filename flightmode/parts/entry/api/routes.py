@@ -122,7 +122,7 @@ class EntryRoutes:
                 await self.entries.try_to_refresh()
             accepted = EntryRequestAccepted(revision=revision, trial=after.trial)
             return JSONResponse(accepted.model_dump(), 202)
-        raise StoreUnknown("others keep changing the drains or the audit log: nothing was changed")
+        raise StoreUnknown("others keep changing the drains or the audit log, so the request was not stored")
 
 
 def build_entry_part(api: ApiContext, entries: EntryReportCache, peers: Sequence[str], tls: ssl.SSLContext) -> ApiPart:

@@ -60,7 +60,7 @@ def find_session(answers: QueryAnswers[NodeQueries], pid: int) -> tuple[str, Run
         return matches[0]
     if answers.failures:
         raise next(iter(answers.failures.values()))
-    raise RequestWrong(f"nothing was done, because session {pid} is idle or has ended", hint="flightmode queries")
+    raise RequestWrong(f"session {pid} is idle or has ended", hint="flightmode queries", changed_nothing=True)
 
 
 async def request_stop(cluster: ClusterClient, node: str, session: RunningQuery, action: StopAction) -> StopOutcome:

@@ -101,7 +101,7 @@ async def stop_session(config: PostgresConfig, pid: int, action: StopAction, beg
             signals = await fetch_rows(link, _CANCEL if is_cancel else _TERMINATE, (pid, began_us), within_s=_WITHIN_S)
             if signals != [(True,)]:
                 if await is_still_there():
-                    text = f"nothing was done, because session {pid} has just begun to write or to commit"
+                    text = f"session {pid} was left alone, because it has just begun to write or to commit"
                     raise RequestRefused(text, hint="flightmode queries")
                 return StopOutcome.NEEDLESS
             async for _ in Poll(_STOP_TIMEOUT_S, _POLL_S):

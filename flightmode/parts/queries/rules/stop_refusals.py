@@ -13,7 +13,7 @@ def check_may_stop(session: RunningQuery, action: StopAction) -> None:
     can lose.  A statement that has written may begin that wait at any moment, unless it waits for
     a lock.  A terminated session confirms nothing to its client.
     """
-    refused = f"nothing was done, because session {session.pid}"
+    refused = f"session {session.pid} was left alone, because it"
     identity = PostgresSession(session.pid, kind=session.kind, application=session.application, is_dump=session.is_dump)
     if is_protected_session(identity) or session.application.startswith("flightmode"):
         text = f"{refused} belongs to PostgreSQL, to Flightmode, or to a backup or maintenance tool"

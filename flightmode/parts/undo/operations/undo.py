@@ -275,10 +275,12 @@ def _add_restore_hint(refusal: FlightmodeError, undo: UndoResult) -> UndoRefused
     # The restore of tables gives advice about an option that `undo` does not have.
     why = refusal.message.replace("Add --into", "With `flightmode restore --table`, add --into")
     text = (
-        f"{undo.id} can't be undone exactly, so nothing was changed: {why}\n"
+        f"{undo.id} can't be undone exactly: {why}\n"
         "To repair it by hand, restore the moment before it, and copy what you need."
     )
-    return UndoRefused(text, hint=sh(t"flightmode restore --at {moment.astimezone().isoformat(' ')}"))
+    return UndoRefused(
+        text, hint=sh(t"flightmode restore --at {moment.astimezone().isoformat(' ')}"), changed_nothing=True
+    )
 
 
 def _delete_empty_csv_files(kept: Path) -> bool:

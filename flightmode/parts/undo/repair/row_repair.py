@@ -220,12 +220,12 @@ async def _load_temp_tables(restorer: Restorer, parts: Sequence[UndoTablePart]) 
 def _translate_error(error: psycopg.Error) -> FlightmodeError:
     message = error.diag.message_primary or str(error)
     if isinstance(error, psycopg.errors.LockNotAvailable | psycopg.errors.DeadlockDetected):
-        text = "nothing was changed, because another transaction keeps a table locked"
-        return UndoBlocked(f"{text}. Look for it in pg_stat_activity, end it, and try again")
+        text = "another transaction keeps a table locked"
+        return UndoBlocked(f"{text}. Look for it in pg_stat_activity, end it, and try again", changed_nothing=True)
     if isinstance(error, psycopg.errors.RaiseException | RightsRefused):
         return UndoRefused(message)
     if isinstance(error, psycopg.OperationalError):
-        return PostgresError(f"nothing was changed: {message}")
+        return PostgresError(message, changed_nothing=True)
     detail = f". {error.diag.message_detail}" if error.diag.message_detail else ""
     return UndoRefused(f"the old rows do not fit today's table: {message}{detail}")
 

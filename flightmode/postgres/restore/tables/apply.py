@@ -67,7 +67,7 @@ async def apply_plan(
         why = _describe_error(error)
         if plan.is_whole and not isinstance(error, psycopg.OperationalError):
             raise RequestWrong(f"the old database does not fit: {why}") from None
-        text = f"nothing was changed in the database {database}"
+        text = f"the database {database} is unchanged"
         if isinstance(error, RightsRefused):
             raise RequestWrong(f"{text}: {why}", hint="flightmode restore --help") from None
         if isinstance(error, psycopg.OperationalError) or plan.copies:

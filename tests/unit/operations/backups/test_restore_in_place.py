@@ -79,7 +79,7 @@ async def test_nothing_is_changed_once_somebody_else_leads_or_the_pause_is_over(
     found: ClusterState,
 ) -> None:
     terms = RestoreTerms("ams", "main", ("ams", "fra"), MemoryStore(await cluster_in(found)))
-    with pytest.raises(RequestRefused, match="nothing was changed"):
+    with pytest.raises(RequestRefused, check=lambda error: error.changed_nothing):
         await terms.begin_restored_term(7, 0.0, 5)
     assert (await terms.read_cluster_state())[0] == found
 
@@ -223,7 +223,7 @@ async def test_a_storage_that_takes_nothing_does_not_prevent_it() -> None:
 
 async def test_a_timeline_that_skips_no_number_is_refused() -> None:
     machine = Machine(await cluster_in(RUNNING), 3)
-    with pytest.raises(MomentUnreachable, match="nothing was changed"):
+    with pytest.raises(MomentUnreachable, check=lambda error: error.changed_nothing):
         await machine.go()
     assert machine.did == ["restored", "removed"]
 

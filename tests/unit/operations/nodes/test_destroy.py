@@ -88,7 +88,7 @@ def test_a_wrong_name_touches_nothing(
     assert "Type the cluster's name (shop) to take it down" in ran.err
     assert f"{made} lists these machines: ams (127.0.0.1), fra (127.0.0.2)" in ran.err
     assert "FM523" in ran.err
-    assert "nothing was done" in ran.err
+    assert "nothing was changed" in ran.err
     assert ran.out.strip() == ""
     assert door.knocks == 0
     assert everything(made.parent) == before
@@ -153,7 +153,7 @@ async def test_machines_that_do_not_answer_are_named_all_at_once_with_what_leave
     made: Path,
 ) -> None:
     world = World(away={"fra", "wit"})
-    with pytest.raises(HostUnreachable, match="nothing was done") as refused:
+    with pytest.raises(HostUnreachable, check=lambda error: error.changed_nothing) as refused:
         await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert "fra (127.0.0.2)" in refused.value.message
     assert "wit (127.0.0.3)" in refused.value.message
@@ -165,7 +165,7 @@ async def test_machines_that_do_not_answer_are_named_all_at_once_with_what_leave
 async def test_when_no_machine_answers_none_is_taken_for_dead(made: Path, door: Door) -> None:
     """The likely cause is the operator's network or ssh key."""
     for without in ([], ["ams"]):
-        with pytest.raises(HostUnreachable, match="nothing was done") as refused:
+        with pytest.raises(HostUnreachable, check=lambda error: error.changed_nothing) as refused:
             await destroy_cluster(
                 load_cluster_dir(made),
                 World(away={"ams", "fra", "wit"}),
@@ -200,7 +200,7 @@ async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys
 
 async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(made: Path, tmp_path: Path) -> None:
     world = World(authority=CertificateAuthority.create("shop").pem)
-    with pytest.raises(HostUnfit, match="nothing was done") as refused:
+    with pytest.raises(HostUnfit, check=lambda error: error.changed_nothing) as refused:
         await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert "ams (127.0.0.1) trusts a different certificate authority" in refused.value.message
     assert refused.value.hint_text == f"flightmode destroy --lost-directory --config {made}"

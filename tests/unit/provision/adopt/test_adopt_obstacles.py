@@ -112,7 +112,7 @@ async def plans(fra: str) -> list[HostPlan]:
 
 async def test_it_is_told_before_anything_is_done_anywhere() -> None:
     assert [each.unfit for each in await plans("")] == [(), ()]
-    with pytest.raises(HostUnfit, match=f"nothing was changed:\n  fra has files in {DATA}"):
+    with pytest.raises(HostUnfit, match=f"^FM804: fra has files in {DATA}", check=lambda error: error.changed_nothing):
         await plans("data")
 
 

@@ -79,22 +79,38 @@ def print_error(failure: FlightmodeError, capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.parametrize(
-    ("kind", "claim", "corrected"),
+    ("failure", "claim", "corrected"),
     [
-        (HostUnfit, "nothing was changed:\n  ams is slow", "nothing more was changed:\n  ams is slow"),
-        (RequestWrong, "you fly. Nothing was changed.", "you fly. Nothing more was changed."),
-        (NotConfirmed, "nothing was done", "nothing more was done"),
+        (
+            HostUnfit("ams is slow\n  fra is slow", changed_nothing=True),
+            "nothing was changed:\n  ams is slow\n  fra is slow",
+            "nothing more was changed:\n  ams is slow\n  fra is slow",
+        ),
+        (
+            NotConfirmed("you have not confirmed it", changed_nothing=True),
+            "nothing was changed: you have not confirmed it",
+            "nothing more was changed: you have not confirmed it",
+        ),
+        # These quote a node of 0.3.0 or ce759504.
+        *(
+            (kind(claim), claim, corrected)
+            for kind, claim, corrected in (
+                (HostUnfit, "nothing was changed:\n  ams is slow", "nothing more was changed:\n  ams is slow"),
+                (RequestWrong, "you fly. Nothing was changed.", "you fly. Nothing more was changed."),
+                (NotConfirmed, "nothing was done", "nothing more was done"),
+            )
+        ),
     ],
 )
 async def test_an_error_after_a_reboot_lists_it(
-    kind: type[FlightmodeError], claim: str, corrected: str, capsys: pytest.CaptureFixture[str]
+    failure: FlightmodeError, claim: str, corrected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert print_error(kind(claim), capsys) == claim
+    assert print_error(failure, capsys) == claim
     steps = (ProvisionStep("install the updates", "true"), ProvisionStep("reboot", "true", reboots=True))
     hosts = {"ams": Host(), "fra": Host()}
     await run_plans([HostPlan(name, (), steps) for name in hosts], hosts, NOTHING_NEW, lambda _: None)
-    assert print_error(kind(claim), capsys) == (
+    assert print_error(failure, capsys) == (
         f"{corrected}\nBefore that, this command had made these changes:\n"
         "  ams, fra: install the updates\n  ams, fra: reboot"
     )
-    assert print_error(kind("another error"), capsys) == "another error"
+    assert print_error(type(failure)("another error"), capsys) == "another error"

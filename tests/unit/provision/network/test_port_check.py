@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.changes_made import admit_changes
+from flightmode.cli.error_output import word_message
 from flightmode.errors import HostUnfit
 from flightmode.operations.local.progress_events import Caution
 from flightmode.provision.network.port_check import (
@@ -82,7 +82,7 @@ async def test_a_machine_without_python_gets_it_and_its_closed_port_is_refused()
         HostUnfit,
     ) as refused:
         await checked(ams, fra)
-    assert admit_changes(refused.value.message).endswith("ams: install python3")
+    assert word_message(refused.value).endswith("ams: install python3")
     assert CLOSED in refused.value.message
     assert "--no-install-recommends python3" in ams.commands[3]
     assert "apt-get" not in "".join(fra.commands)

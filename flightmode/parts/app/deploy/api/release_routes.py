@@ -116,7 +116,7 @@ class ReleaseRoutes:
             if await self.records.replace(before, after, audit_entry, is_same_activity):
                 self.on_new_order()
                 return
-        raise StoreUnknown("others keep changing the releases or the audit log: nothing was changed")
+        raise StoreUnknown("others keep changing the releases or the audit log, so the request was not stored")
 
     async def upload_archive(self, request: Request) -> Response:
         digest = request.path_params["digest"]

@@ -257,7 +257,7 @@ class Conductor:
         watch = self.session.record.watch
         cluster = change.traffic.cluster
         if watch is None or cluster is None or change.machines.record.good not in (watch.release, watch.previous):
-            raise NoEarlierRelease("another release runs by now, so nothing was changed", hint="flightmode status")
+            raise NoEarlierRelease("another release runs by now, so none was rolled back", hint="flightmode status")
         if watch.verdict is not None:
             self._keep_verdict(watch, watch.verdict, change.machines)
         before = await _read_overview_and_sort_machines(cluster, change.machines, watch)

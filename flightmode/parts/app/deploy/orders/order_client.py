@@ -125,7 +125,7 @@ class OrderClient:
             else:
                 return request.id
         if not is_same_order(order.request, request):
-            raise DeployBusy(f"{describe_order(order)} has not ended. Nothing was changed.")
+            raise DeployBusy(f"{describe_order(order)} has not ended", changed_nothing=True)
         self.may_be_ordered = True
         self._report(f"Watching {describe_order(order)}.")
         return order.request.id

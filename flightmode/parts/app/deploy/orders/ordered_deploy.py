@@ -92,9 +92,10 @@ class OwnerOrders:
                 # Without a web entry nothing is drained, so a deploy has never needed the nodes.
                 if self.deployer.cluster_dir.config.entry.domains:
                     raise NodeUnreachable(
-                        "the cluster takes no order, so nothing was changed. Repair the nodes first, or go back one "
+                        "the cluster takes no order. Repair the nodes first, or go back one "
                         f"release with `flightmode rollback`, which works without them.\nCause: {silence.message}",
                         hint=silence.hint_text,
+                        changed_nothing=True,
                     ) from silence
                 obstacle = silence.message
             else:
@@ -124,8 +125,9 @@ class OwnerOrders:
         if unseen.order_id and not unseen.release:
             self._forget_rollback()
             raise DeployOutcomeUnknown(
-                "it is unknown whether your last `rollback` has gone back, so nothing was changed. Look at your site."
-                f"\nIf you repeat the command, it goes back from the release that runs now.\nCause: {cause}"
+                "it is unknown whether your last `rollback` has gone back. Look at your site."
+                f"\nIf you repeat the command, it goes back from the release that runs now.\nCause: {cause}",
+                changed_nothing=True,
             )
         return await self._roll_back_by_ssh(unseen.release, cause)
 
@@ -135,14 +137,17 @@ class OwnerOrders:
             client = await self._open_client(stack)
             try:
                 if lacking := await client.find_nodes_without_orders():
-                    text = f"{_describe_lacking(lacking)}, so no image can be deployed. Nothing was changed."
-                    raise RequestRefused(f"{text}\nUpgrade or provision the cluster.", hint="flightmode upgrade")
+                    text = f"{_describe_lacking(lacking)}, so no image can be deployed."
+                    raise RequestRefused(
+                        f"{text}\nUpgrade or provision the cluster.", hint="flightmode upgrade", changed_nothing=True
+                    )
                 _, architecture = await client.fetch_packing_settings()
             except TRANSIENT_ERRORS as silence:
                 raise NodeUnreachable(
-                    "no node tells its architecture, which the image must fit. Nothing was changed. Repair the nodes, "
+                    "no node tells its architecture, which the image must fit. Repair the nodes, "
                     f"or set `app.image.platform`.\nCause: {silence.message}",
                     hint=silence.hint_text,
+                    changed_nothing=True,
                 ) from silence
         return architecture
 
@@ -328,16 +333,16 @@ class CiOrders:
         advice = "You can deploy any commit with --commit."
         if all(result is None or result.release != deploys.good for result in results):
             text = f"CI goes back only from the release of the cluster's last deploy, and that is not {deploys.good}."
-            raise NoEarlierRelease(f"{text}\nNothing was changed. {advice}")
+            raise NoEarlierRelease(f"{text}\n{advice}", changed_nothing=True)
         self.report(Caution(f"The cluster has already gone back to {deploys.good}, and CI goes no further. {advice}"))
         return deploys.good
 
     async def _open_client(self, stack: AsyncExitStack) -> OrderClient:
         client = OrderClient(await stack.enter_async_context(self.access.open_client()), self.report, Orderer.CI)
         if lacking := await client.find_nodes_without_orders():
-            text = f"{_describe_lacking(lacking)}, and {SECRET_VARIABLE} gives no SSH. Nothing was changed."
+            text = f"{_describe_lacking(lacking)}, and {SECRET_VARIABLE} gives no SSH."
             text += "\nUpgrade or provision the cluster from the computer that has its directory."
-            raise RequestRefused(text, hint="flightmode upgrade")
+            raise RequestRefused(text, hint="flightmode upgrade", changed_nothing=True)
         return client
 
     def _build_request(self, kind: OrderKind, release: str) -> OrderRequest:

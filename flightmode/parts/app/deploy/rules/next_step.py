@@ -139,7 +139,8 @@ def find_rollback_release(record: DeployRecord) -> str:
         why = f"{record.good} is the oldest one on the machines" if record.good else ""
         raise NoEarlierRelease(
             f"there is no earlier release: {why or 'no deploy has succeeded yet'}.\n"
-            "Nothing was changed. You can deploy any commit with --commit."
+            "You can deploy any commit with --commit.",
+            changed_nothing=True,
         )
     return earlier[-1]
 

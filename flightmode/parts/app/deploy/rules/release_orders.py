@@ -158,10 +158,10 @@ def require_right_time(request: OrderRequest, orderer: Orderer, activity: Cluste
     """Raise RequestWrong during a flight, DrillInProgress or RequestOpen if the order has to wait."""
     is_deploy = request.kind is OrderKind.DEPLOY
     if is_deploy and activity.has_major_upgrade:
-        raise RequestOpen("nothing was changed: a major upgrade is under way", hint="flightmode status")
+        raise RequestOpen("the deploy was refused: a major upgrade is under way", hint="flightmode status")
     if is_deploy and activity.has_drill:
         raise DrillInProgress(
-            "nothing was changed: a drill is running. Wait for it, or type `flightmode drill --abort`"
+            "the deploy was refused: a drill is running. Wait for it, or type `flightmode drill --abort`"
         )
     # A deputy is there for the flight.
     is_exempt = orderer is Orderer.DEPUTY or request.kind is OrderKind.RESTART or request.during_flight
@@ -174,7 +174,7 @@ def open_order(record: ReleasesRecord, order: ReleaseOrder, orderer: Orderer) ->
     """Make this the open order.  Raises DeployBusy, and NotAllowed or NoEarlierRelease for a deputy's rollback."""
     running = record.order
     if running is not None and not gives_way(running, order.request, orderer):
-        raise DeployBusy(f"{running.by} has ordered a {running.request.kind}, which has not ended. Nothing was changed")
+        raise DeployBusy(f"{running.by} has ordered a {running.request.kind}, which has not ended")
     if orderer is Orderer.DEPUTY and order.request.kind is OrderKind.ROLLBACK:
         release = find_deputy_rollback(record)
         if order.request.release not in ("", release):
@@ -270,7 +270,7 @@ def find_deputy_rollback(record: ReleasesRecord) -> str:
     """Return the one release to which a deputy may go back.  Raises NotAllowed, NoEarlierRelease."""
     deploys = record.deploys
     if deploys is None or not deploys.good:
-        raise NoEarlierRelease("the cluster knows no earlier release. Nothing was changed")
+        raise NoEarlierRelease("the cluster knows no earlier release")
     if deploys.is_rollback:
         return deploys.target
     if deploys.target not in ("", deploys.good):
@@ -279,7 +279,7 @@ def find_deputy_rollback(record: ReleasesRecord) -> str:
     if record.deployed != deploys.good:
         raise NotAllowed(f"a rollback has already gone back to {deploys.good}. Only the owner may go further")
     if len(deploys.history) < 2:
-        raise NoEarlierRelease(f"there is no earlier release: {deploys.good} is the oldest one. Nothing was changed")
+        raise NoEarlierRelease(f"there is no earlier release: {deploys.good} is the oldest one")
     return deploys.history[-2]
 
 

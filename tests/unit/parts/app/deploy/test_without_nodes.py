@@ -16,7 +16,9 @@ SILENCES = {
 async def test_a_deploy_changes_nothing_and_a_rollback_goes_on(site: Site, cause: str) -> None:
     await site.deploy("b")
     vars(site).update(SILENCES[cause])
-    with pytest.raises(errors.NodeUnreachable, match=f"(?s)nothing was changed.*rollback.*{cause}"):
+    with pytest.raises(
+        errors.NodeUnreachable, match=f"(?s)rollback.*{cause}", check=lambda error: error.changed_nothing
+    ):
         await site.deploy("c")
     assert site.story == ""
     assert (await site.deploys().rollback()).release == "a"
