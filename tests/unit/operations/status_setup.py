@@ -10,7 +10,8 @@ from flightmode.operations.clients.api import NodeResponse
 
 Body = dict[str, Any]
 RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "efdf1e11.json"
-GREEN = "ams is primary, and the cluster can survive any single failure"
+GREEN = "ams is primary, and the next single failure costs nothing"
+"""The headline of the recorded answer, in the words of 0.3.0."""
 
 
 @dataclass
