@@ -21,7 +21,7 @@ from flightmode.parts.app.deploy.orders.conductor import Conductor
 from flightmode.parts.app.deploy.orders.execute_step import encode_step
 from flightmode.parts.app.deploy.orders.order_session import OrderSession, Superseded
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
-from flightmode.parts.app.machines.connections import MachineLink
+from flightmode.parts.app.machines.links import MachineLink
 from flightmode.parts.app.machines.runner.relay import RunnerLink, open_relay
 from flightmode.parts.app.machines.steps import MachineStep
 from flightmode.pki.signing_keys import read_order_keys

@@ -8,9 +8,9 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_paths import HOME, PRODUCTION
-from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.machines.sandbox import run_in_sandbox
-from flightmode.parts.app.machines.scripts import INSPECT_WORKERS
+from flightmode.parts.app.machines.unit_scripts import INSPECT_WORKERS
 from flightmode.parts.app.workers import steps
 from flightmode.parts.app.workers.replace_workers import MOST_SCOPES
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -126,7 +126,7 @@ def test_finishing_workers_keep_their_release_and_do_not_pile_up(hosts: Hosts) -
         hosts.ssh("a", steps.restart_worker(app_paths.worker_unit("plain")), within_s=25)
     until_begun(hosts, "plain", MOST_SCOPES + 1)
     hosts.ssh("a", f"mkdir {app_paths.RELEASES}/s; ln -sfn {app_paths.RELEASES}/s {app_paths.CURRENT}")
-    hosts.ssh("a", f"{scripts.prune_releases(PRODUCTION, ['s'])}\n[ -d {app_paths.RELEASES}/r ]")
+    hosts.ssh("a", f"{disk_scripts.prune_releases(PRODUCTION, ['s'])}\n[ -d {app_paths.RELEASES}/r ]")
     hosts.ssh("a", f"touch {HOME}/may-end")
     until_ended(hosts, "plain", MOST_SCOPES + 1)
     until_begun(hosts, "plain", MOST_SCOPES + 2)

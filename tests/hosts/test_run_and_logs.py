@@ -24,7 +24,7 @@ from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.deploy.run.one_off_scripts import LEASE_S
-from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, render_app_units
 from flightmode.remote.ssh_master import SILENT_LINK_S
 from flightmode.store import codec
@@ -273,7 +273,7 @@ def test_a_long_command_keeps_its_lease_and_its_release(laptop: Laptop) -> None:
         assert long.stdout.readline() == b"up\n"
         hosts.ssh("fra", f"ln -sfn {app_paths.RELEASES}/aa {app_paths.CURRENT}; systemctl stop {UNITS}")
         try:
-            hosts.ssh("fra", scripts.prune_releases(PRODUCTION, ["aa"]))
+            hosts.ssh("fra", disk_scripts.prune_releases(PRODUCTION, ["aa"]))
             assert (long.stdout.read(), long.wait(WAIT_S)) == (b"aa\nbb\n", 0)
         finally:
             hosts.ssh(

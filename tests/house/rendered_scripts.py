@@ -23,8 +23,9 @@ from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.run import one_off_scripts
 from flightmode.parts.app.deploy.staging import staging_install_scripts
 from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
+from flightmode.parts.app.machines import disk_scripts as deploy_scripts
 from flightmode.parts.app.machines import lock_scripts
-from flightmode.parts.app.machines import scripts as deploy_scripts
+from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.rules.python_version import PythonRange
 from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
@@ -207,7 +208,7 @@ def _render_deploy(config: Config) -> Iterator[str]:
         run_migration(config, RELEASE, "1"),
         switch_release(config, RELEASE),
         stop_app(config),
-        deploy_scripts.check_health(config, within_s=5, is_steady=False),
+        check_health(config, within_s=5, is_steady=False),
     )
     yield from (lock_scripts.wrap_in_lock(at, _TOKEN, step) for step in steps)
     yield deploy_scripts.inspect_machine(config)

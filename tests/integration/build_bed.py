@@ -21,7 +21,8 @@ from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
 from flightmode.parts.app.deploy.rollout import DeployRollout
 from flightmode.parts.app.deploy.rules import next_step
-from flightmode.parts.app.machines.connections import DeployMachines, SshLink
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import SshLink
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.app.release.source.builder import ReleaseBuilder
 from flightmode.parts.app.release.source.install_scripts import get_locked_uv

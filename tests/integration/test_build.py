@@ -10,7 +10,7 @@ import pytest
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.release.source.install_scripts import ask_for_wheels, get_locked_uv
 from flightmode.parts.app.release.source.pack import check_project, pack_release
 from hosts.python_mirror import serve_pythons
@@ -180,10 +180,10 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
     bed.commit({".python-version": ">=3.9,<3.12", "requirements.txt": "hats"})
     debian = await bed.build()
     assert bed.run_in(debian, "realpath .venv/bin/python").startswith("/usr/bin/")
-    assert bed.machine.sh(scripts.prune_releases(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(disk_scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert bed.run_in(needed, VERSION) == "3.12"
     (bed.machine.root / "current").unlink()
-    assert bed.machine.sh(scripts.prune_releases(PRODUCTION, [debian])).status == 0
+    assert bed.machine.sh(disk_scripts.prune_releases(PRODUCTION, [debian])).status == 0
     assert not home.exists()
 
 

@@ -27,7 +27,7 @@ from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution
-from flightmode.parts.app.machines.connections import DeployMachines
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.state import Problem
 from flightmode.parts.entry.drain.rules import progress, wishes
 from flightmode.parts.entry.state.node_requests import fetch_overview, post_request, wait_for_rule

@@ -9,13 +9,8 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.drains import open_traffic
 from flightmode.parts.app.deploy.rollout import DeployRollout
 from flightmode.parts.app.deploy.rules.next_step import DeployInputs, DeployProgress
-from flightmode.parts.app.machines.connections import (
-    Connect,
-    DeployMachines,
-    connect_by_ssh,
-    connect_machines,
-    run_on_each,
-)
+from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
+from flightmode.parts.app.machines.links import Connect, connect_by_ssh, run_on_each
 from flightmode.parts.app.release.static.distribute import StaticFiles
 
 

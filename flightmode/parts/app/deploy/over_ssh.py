@@ -20,12 +20,8 @@ from flightmode.parts.app.deploy.release_change import ReleaseChange, report_dep
 from flightmode.parts.app.deploy.restart import check_and_undrain
 from flightmode.parts.app.deploy.rollout import CHECK_S
 from flightmode.parts.app.deploy.rules import next_step
-from flightmode.parts.app.machines.connections import (
-    Connect,
-    connect_by_ssh,
-    connect_machines,
-    try_on_each,
-)
+from flightmode.parts.app.machines.deploy_machines import connect_machines
+from flightmode.parts.app.machines.links import Connect, connect_by_ssh, try_on_each
 from flightmode.parts.app.machines.steps import CheckHealth
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import PackedRelease

@@ -6,7 +6,8 @@ from flightmode.model.app.releases import OwnerFiles
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import DeployMachines, run_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import run_on_each
 from flightmode.parts.app.machines.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.machines.provision.units import render_app_units
 from flightmode.parts.app.machines.trusted_digests import compute_digest

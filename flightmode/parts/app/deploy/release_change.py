@@ -18,7 +18,7 @@ from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.owner_files import warn_of_pending_settings
 from flightmode.parts.app.deploy.rollout import DeployRollout, Judge
 from flightmode.parts.app.deploy.rules import next_step
-from flightmode.parts.app.machines.connections import DeployMachines
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.image.builder import ReadChunk
 

@@ -9,14 +9,10 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.drains import DeployTraffic, open_traffic
 from flightmode.parts.app.deploy.rules.next_step import sort_idle_first
 from flightmode.parts.app.deploy.steps import RestartUnit
-from flightmode.parts.app.machines import scripts, steps
-from flightmode.parts.app.machines.connections import (
-    Connect,
-    DeployMachines,
-    connect_by_ssh,
-    connect_machines,
-    try_on_each,
-)
+from flightmode.parts.app.machines import steps
+from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
+from flightmode.parts.app.machines.links import Connect, connect_by_ssh, try_on_each
+from flightmode.parts.app.machines.unit_scripts import list_app_units
 
 Act = Callable[[], Awaitable[object]]
 
@@ -54,7 +50,7 @@ async def restart_drained(
         async with open_traffic(cluster_dir, machines) as traffic:
             await traffic.drain_machine(machine, is_up=True, at_any_cost=is_alone)
             await act()
-            units = scripts.list_app_units(cluster_dir.config) if units is None else units
+            units = list_app_units(cluster_dir.config) if units is None else units
             await check_and_undrain(machines, traffic, machine, units, undrain=not is_behind)
 
 

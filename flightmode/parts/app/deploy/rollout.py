@@ -32,7 +32,8 @@ from flightmode.parts.app.deploy.rules.next_step import (
 )
 from flightmode.parts.app.deploy.steps import Migrate, StopApplication, Switch
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import DeployMachines, run_on_each, try_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import AssetProblem, Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.project.rules import build_failures

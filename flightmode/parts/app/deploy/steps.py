@@ -10,10 +10,11 @@ from flightmode.model.app import app_paths
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
+from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.image_access import prepare_for_image, prepare_for_source
 from flightmode.parts.app.machines.sandbox import run_in_sandbox
-from flightmode.parts.app.machines.scripts import check_health, list_app_units, write_atomically
 from flightmode.parts.app.machines.steps import AppUnit, LockedStep, Release
+from flightmode.parts.app.machines.unit_scripts import check_health, list_app_units
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
 from flightmode.parts.app.release.static.steps import publish_static_files
 from flightmode.parts.app.workers import steps as worker_commands

@@ -14,7 +14,8 @@ from pydantic import Field
 from flightmode.config import Config
 from flightmode.model.app.app_paths import ENVIRONMENT
 from flightmode.model.app.deploy_record import RELEASE_NAME
-from flightmode.parts.app.machines import lock_scripts, scripts
+from flightmode.parts.app.machines import disk_scripts, lock_scripts
+from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.shell_template import sh
@@ -89,7 +90,7 @@ class FindLeftoverStep(MachineStep):
 @dataclass(frozen=True, slots=True)
 class Inspect(MachineStep):
     def render(self, config: Config, token: str) -> str:
-        return scripts.inspect_machine(config)
+        return disk_scripts.inspect_machine(config)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,7 @@ class FindChangedFiles(MachineStep):
     digests: Mapping[AppFile, Digest]
 
     def render(self, config: Config, token: str) -> str:
-        return scripts.compare_digests(self.digests)
+        return disk_scripts.compare_digests(self.digests)
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +116,7 @@ class SaveRecord(LockedStep):
     text: Annotated[str, Field(pattern="^[ -~]+$")]
 
     def render_change(self, config: Config) -> str:
-        return scripts.save_record(config.app.instance, self.text)
+        return disk_scripts.save_record(config.app.instance, self.text)
 
 
 # Archives
@@ -126,7 +127,7 @@ class HashArchives(MachineStep):
     within_s = LONG_S
 
     def render(self, config: Config, token: str) -> str:
-        return scripts.hash_archives(config.app.instance)
+        return disk_scripts.hash_archives(config.app.instance)
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +151,7 @@ class ReceiveArchive(MachineStep):
 
     def render(self, config: Config, token: str) -> str:
         at = config.app.instance
-        return scripts.receive_file(at, at.archives_dir, self.release, self.digest)
+        return disk_scripts.receive_file(at, at.archives_dir, self.release, self.digest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +170,7 @@ class FreeDiskSpace(LockedStep):
     archive_bytes: int
 
     def render_change(self, config: Config) -> str:
-        return scripts.free_disk_space(config.app.instance, self.keep, self.archive_bytes)
+        return disk_scripts.free_disk_space(config.app.instance, self.keep, self.archive_bytes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +178,7 @@ class PruneReleases(LockedStep):
     keep: tuple[Release, ...]
 
     def render_change(self, config: Config) -> str:
-        return scripts.prune_releases(config.app.instance, self.keep)
+        return disk_scripts.prune_releases(config.app.instance, self.keep)
 
 
 # The build
@@ -202,7 +203,7 @@ class CheckHealth(LockedStep):
     checks_assets: bool = False
 
     def render_change(self, config: Config) -> str:
-        return scripts.check_health(
+        return check_health(
             config, within_s=self.wait_s, is_steady=self.is_steady, units=self.units, checks_assets=self.checks_assets
         )
 

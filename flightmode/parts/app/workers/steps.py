@@ -8,8 +8,8 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model.app import app_paths, app_report
 from flightmode.parts.app.machines.provision.units import WORKER_STOP_S, WORKERS_NEED
-from flightmode.parts.app.machines.scripts import LIST_WORKERS, STILL_FINISHING, WORKERS_RUNTIME_DIR
 from flightmode.parts.app.machines.steps import LockedStep
+from flightmode.parts.app.machines.unit_scripts import LIST_WORKERS, STILL_FINISHING, WORKERS_RUNTIME_DIR
 from flightmode.parts.app.workers import replace_workers
 from flightmode.parts.app.workers import steps as worker_commands
 from flightmode.remote.system_python import module_source_argv

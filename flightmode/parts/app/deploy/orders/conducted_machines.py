@@ -8,7 +8,8 @@ from flightmode.config import Config
 from flightmode.model.app.release_watch import ReleaseWatch
 from flightmode.model.app.releases import OrderKind, ReleasesRecord
 from flightmode.parts.app.deploy.orders.order_session import OrderSession
-from flightmode.parts.app.machines.connections import DeployMachines, MachineLink
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import MachineLink
 from flightmode.parts.app.machines.lock_scripts import make_conductor_token
 
 _BUILD_SETTINGS: Final = ("build", "python_mirror")

@@ -40,12 +40,8 @@ from flightmode.parts.app.deploy.release_change import ReleaseChange
 from flightmode.parts.app.deploy.restart import restart_everywhere
 from flightmode.parts.app.deploy.rules.release_comparison import begin_watch, is_rollback_automatic, order_by_customers
 from flightmode.parts.app.deploy.rules.release_orders import close_trial, has_unfinished_trial, watch_return
-from flightmode.parts.app.machines.connections import (
-    CATCH_UP_HOLDER,
-    DeployMachines,
-    MachineLink,
-    open_links,
-)
+from flightmode.parts.app.machines.deploy_machines import CATCH_UP_HOLDER, DeployMachines
+from flightmode.parts.app.machines.links import MachineLink, open_links
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, read_plan
 from flightmode.parts.entry.state.node_requests import fetch_overview

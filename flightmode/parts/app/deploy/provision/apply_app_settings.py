@@ -23,8 +23,8 @@ from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.provision.unexpanded_secrets import warn_of_changing_secrets
 from flightmode.parts.app.deploy.provision.unit_change_commands import BEFORE, NEXT
 from flightmode.parts.app.deploy.restart import restart_drained
-from flightmode.parts.app.machines import scripts
-from flightmode.parts.app.machines.connections import run_on_each
+from flightmode.parts.app.machines.links import run_on_each
+from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.provision.apply import run_plans
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.plan import HostPlan, ProvisionStep
@@ -128,7 +128,7 @@ class AppUpdate:
         """
         if len(hosts) < 2:
             return hosts
-        check = scripts.check_health(self.cluster_dir.config, within_s=0, is_steady=False, units=())
+        check = check_health(self.cluster_dir.config, within_s=0, is_steady=False, units=())
         probe = f"[ ! -e {BEFORE} ] && {check}"
         async with connect_to_hosts(self.cluster_dir, hosts) as remotes:
             answers = await run_on_each(remotes, lambda name: remotes[name].run(probe))

@@ -18,12 +18,8 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.provision.unit_change_commands import BEFORE, INSTALLED
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import (
-    DeployMachines,
-    connect_by_ssh,
-    connect_machines,
-    run_on_each,
-)
+from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
+from flightmode.parts.app.machines.links import connect_by_ssh, run_on_each
 from flightmode.parts.app.machines.provision.units import parse_unit_command
 from flightmode.parts.app.release.check.check_release import (
     build_probe_request,

@@ -23,9 +23,10 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.run import one_off_scripts
 from flightmode.parts.app.deploy.run.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
 from flightmode.parts.app.deploy.run.one_off_scripts import OneOffRun
-from flightmode.parts.app.machines import scripts
-from flightmode.parts.app.machines.connections import DeployMachines, SshLink, run_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import SshLink, run_on_each
 from flightmode.parts.app.machines.state import DeployMachineState
+from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.provision.desired.desired_state import PROXY
 from flightmode.remote.local import LocalHost
@@ -110,7 +111,7 @@ async def _inspect_machine(
     has_proxy = is_healthy = True
     if not is_alone:
         units = [cluster_dir.config.app.instance.web_unit]
-        web = scripts.check_health(cluster_dir.config, within_s=0, is_steady=False, units=units)
+        web = check_health(cluster_dir.config, within_s=0, is_steady=False, units=units)
         checks = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(web))
         has_proxy, is_healthy = (each.status == 0 for each in checks)
     return OneOffCandidate(one.seen[name], one.record, has_proxy, is_healthy)

@@ -11,7 +11,7 @@ from flightmode.errors import HostUnreachable, StagingCopyUnusable
 from flightmode.model.app.database_url import database_url
 from flightmode.model.backups.staging_copy_record import HOME, StagingCopyRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.parts.app.machines.connections import Connect, run_on_each
+from flightmode.parts.app.machines.links import Connect, run_on_each
 from flightmode.parts.staging.proxy.settings import USERS
 from flightmode.store import codec
 

@@ -29,16 +29,9 @@ from flightmode.parts.app.deploy.rules.next_step import DeployInputs
 from flightmode.parts.app.deploy.staging import staging_install_scripts, staging_probe
 from flightmode.parts.app.deploy.staging.find_staging_database import StagingCopyAccess, find_copy
 from flightmode.parts.app.deploy.staging.staging_environment import build_staging_environment, refuse_production_values
-from flightmode.parts.app.machines import scripts
-from flightmode.parts.app.machines.connections import (
-    Connect,
-    DeployMachines,
-    SshLink,
-    connect_by_ssh,
-    connect_machines,
-    find_problem,
-    try_on_each,
-)
+from flightmode.parts.app.machines import disk_scripts
+from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
+from flightmode.parts.app.machines.links import Connect, SshLink, connect_by_ssh, find_problem, try_on_each
 from flightmode.parts.app.machines.state import Problem
 from flightmode.parts.app.machines.steps import RunScript
 from flightmode.parts.app.machines.trusted_digests import compute_digest
@@ -157,7 +150,7 @@ async def _install_site_files(
     machines: DeployMachines, name: str, remote: RemoteHost, files: Sequence[DesiredFile]
 ) -> None:
     """Give the site these files.  If it had others, it stops, and begins as if it were new."""
-    command = scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
+    command = disk_scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
     units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
     differs = (await remote.run(command)).out.strip()
     if not differs and units == {*(await remote.run(staging_install_scripts.LIST_OWN_UNITS)).out.split()}:

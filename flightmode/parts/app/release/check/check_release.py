@@ -17,9 +17,10 @@ from flightmode.errors import ProjectUnfit
 from flightmode.model.app.app_paths import STAGING
 from flightmode.model.app.image_release import IMAGE_COMMAND, ImageRelease
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import DeployMachines, run_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.enter_image import NO_PROGRAM
 from flightmode.parts.app.machines.health_check import UNSERVED
+from flightmode.parts.app.machines.links import run_on_each
 from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest

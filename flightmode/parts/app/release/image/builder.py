@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from flightmode.errors import ChunksMissing
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import DeployMachines, find_problem, run_on_each, try_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import find_problem, run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.image.steps import (

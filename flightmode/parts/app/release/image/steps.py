@@ -11,7 +11,7 @@ from flightmode.model.app.image_release import ARCHITECTURES
 from flightmode.model.app.releases import LARGEST_DISK_RESERVE_BYTES
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush
 from flightmode.model.postgres.old_data import DISK_ALARM_FREE
-from flightmode.parts.app.machines import enter_image, scripts
+from flightmode.parts.app.machines import disk_scripts, enter_image
 from flightmode.parts.app.machines.sandbox import BUILD_LIMITS, SPARE_MB, run_in_sandbox
 from flightmode.parts.app.machines.steps import Digest, LockedStep, MachineStep, Release
 from flightmode.parts.app.release.archive import IMAGE_FILE
@@ -137,7 +137,7 @@ class ReceiveChunk(MachineStep):
 
     def render(self, config: Config, token: str) -> str:
         at = config.app.instance
-        return scripts.receive_file(at, at.chunks_dir, self.digest, self.digest)
+        return disk_scripts.receive_file(at, at.chunks_dir, self.digest, self.digest)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,12 +11,8 @@ from dataclasses import dataclass, field, replace
 from flightmode.errors import DeployUnfinished, FlightmodeError
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import (
-    DeployMachines,
-    failure_output,
-    run_on_each,
-    try_on_each,
-)
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import failure_output, run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.project.rules import build_failures
 from flightmode.parts.app.project.rules.build_failures import NO_PYTHON

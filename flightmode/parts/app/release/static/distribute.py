@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from flightmode.errors import DeployUnfinished
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.machines import steps
-from flightmode.parts.app.machines.connections import DeployMachines, failure_output, run_on_each
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import failure_output, run_on_each
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.project.rules.build_failures import NO_STATIC_FOLDER
 from flightmode.parts.app.release.static.catalog import CollectedFolders, StaticInventory, merge_catalogs

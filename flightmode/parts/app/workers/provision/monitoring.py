@@ -7,15 +7,12 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.machine import home_scan
-from flightmode.model.app import app_paths, app_report
+from flightmode.model.app import app_paths, app_report, cache
+from flightmode.model.app.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.provision.units import STOP_LINE, render_sandbox
-from flightmode.parts.app.workers.provision.stall_guard_units import (
-    STALL_TIMER,
-    STALL_TIMER_TEXT,
-    STALL_UNIT,
-    render_stall_unit,
-)
-from flightmode.parts.app.workers.provision.worker_exit_lease_script import WORKER_SCRIPT, render_exit_hooks
+from flightmode.parts.app.workers.rules.lease import WorkerLeaseHolder
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import (
     PUBLIC,
     UNITS,
@@ -25,7 +22,7 @@ from flightmode.provision.desired.desired_state import (
     Ownership,
     unit_files,
 )
-from flightmode.provision.desired.systemd_units import render_sandbox_options
+from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
 
 SCAN_TIMER: Final = "flightmode-files.timer"
 _SCAN_UNIT: Final = "flightmode-files.service"
@@ -67,17 +64,6 @@ ExecStart=/bin/mv -fT {app_report.RESTART_ASKED} {app_report.RESTART_BEGUN}
 ExecStart=/bin/systemctl try-restart {app_paths.WEB_UNIT}
 CapabilityBoundingSet=CAP_DAC_OVERRIDE
 {render_sandbox_options()}"""
-
-REMOVAL: Final = f"""set -e
-[ ! -e {UNITS}/{RESTART_TRIGGER} ] || systemctl disable --quiet --now {RESTART_TRIGGER}
-rm -f {UNITS}/{RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
-[ ! -e {UNITS}/{STALL_TIMER} ] || systemctl disable --quiet --now {STALL_TIMER}
-rm -rf {UNITS}/{STALL_TIMER} {UNITS}/{STALL_UNIT} /run/{app_report.STALL_RUNTIME}
-[ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
-rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
-rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
-"""
-"""A command that removes all of it, after the workers have stopped."""
 
 
 def _render_boot_files(proxy_user: str) -> str:
@@ -130,3 +116,84 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         files=(*host.files, *files),
         units=(*host.units, SCAN_TIMER, RESTART_TRIGGER, STALL_TIMER),
     )
+
+
+STALL_TIMER: Final = "flightmode-stall-guard.timer"
+
+STALL_UNIT: Final = "flightmode-stall-guard.service"
+
+_PROGRAM: Final = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.stall_guard"
+
+STALL_TIMER_TEXT: Final = """[Unit]
+Description=Flightmode: looks for stalled workers, every minute
+
+[Timer]
+OnCalendar=minutely
+AccuracySec=5
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def render_stall_unit(config: Config) -> str:
+    """Render the service.  It starts no process on a machine without workers or without the cache."""
+    return f"""[Unit]
+Description=Flightmode: looks for stalled workers
+ConditionPathExistsGlob={UNITS}/{app_paths.worker_unit("*")}
+ConditionPathExists={UNITS}/{cache.PROXY}
+
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c {quote_argument(_PROGRAM)}
+TimeoutStartSec=50
+LogLevelMax=notice
+SyslogLevel=warning
+{render_sandbox(config)}ReadWritePaths=
+RuntimeDirectory={app_report.STALL_RUNTIME}
+RuntimeDirectoryPreserve=yes
+"""
+
+
+WORKER_SCRIPT: Final = (
+    render_program(
+        __file__,
+        "worker_exit_lease.sh",
+        exits=EXITS,
+        running=RUNNING,
+        leases=LEASES,
+        nobody=WorkerLeaseHolder.NOBODY,
+        unknown=WorkerLeaseHolder.UNKNOWN,
+        boot_hold=app_paths.BOOT_HOLD,
+        run=app_paths.RUN,
+        current=app_paths.CURRENT,
+    )
+    + "\n"
+)
+
+
+def render_exit_hooks(stop_line: str) -> str:
+    """Render the drop-in for all workers.  It applies without a restart, so `upgrade` can add it.
+
+    `$MAINPID` tells an intended stop from a crash, but only before `stop_line` has run.
+    """
+    return f"""[Service]
+RuntimeDirectory={RUNTIME}/%N
+RuntimeDirectoryPreserve=yes
+ExecStop=
+ExecStop=-{SCRIPT} stopping
+{stop_line}
+ExecStopPost=-{SCRIPT} ended
+"""
+
+
+REMOVAL: Final = f"""set -e
+[ ! -e {UNITS}/{RESTART_TRIGGER} ] || systemctl disable --quiet --now {RESTART_TRIGGER}
+rm -f {UNITS}/{RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
+[ ! -e {UNITS}/{STALL_TIMER} ] || systemctl disable --quiet --now {STALL_TIMER}
+rm -rf {UNITS}/{STALL_TIMER} {UNITS}/{STALL_UNIT} /run/{app_report.STALL_RUNTIME}
+[ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
+rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
+rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
+"""
+"""A command that removes all of it, after the workers have stopped."""

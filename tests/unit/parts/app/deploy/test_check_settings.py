@@ -17,7 +17,7 @@ from flightmode.operations.local.progress_events import News
 from flightmode.operations.rollout.hooks import Rollout
 from flightmode.parts.app.deploy.provision import apply_app_settings
 from flightmode.parts.app.hooks.rollout import HOOKS
-from flightmode.parts.app.machines import connections
+from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, parse_unit_command, render_app_units
 from flightmode.pki.passwords import create_missing_secrets
 from flightmode.provision.desired.desired_state import DesiredHost
@@ -110,7 +110,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     ams = Machine(tmp_path)
     create_missing_secrets(tmp_path / "secrets", (ORDER_KEY,))
     monkeypatch.setattr(SshHost, "connect", AsyncMock(return_value=ams))
-    monkeypatch.setattr(connections, "fetch_cluster_record", AsyncMock(return_value=None))
+    monkeypatch.setattr(deploy_machines, "fetch_cluster_record", AsyncMock(return_value=None))
     monkeypatch.setattr(apply_app_settings, "restart_drained", AsyncMock(side_effect=RestartedError))
     return ams
 

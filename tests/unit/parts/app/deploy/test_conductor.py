@@ -32,7 +32,7 @@ from flightmode.parts.app.deploy.restart import restart_drained
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release
 from flightmode.parts.app.deploy.rules.release_orders import Orderer, open_order
-from flightmode.parts.app.machines import connections
+from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.lock_scripts import BUSY
 from flightmode.remote.port import RemoteCommandResult
 from tests.tiers.marks import every_other_in_core
@@ -204,9 +204,9 @@ async def test_work_over_ssh_follows_etcd_and_not_an_outdated_copy(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await cluster.order(OrderKind.DEPLOY, "c", without=("fra",))
-    monkeypatch.setattr(connections, "fetch_cluster_record", AsyncMock(return_value=(await cluster.read()).deploys))
+    monkeypatch.setattr(deploy_machines, "fetch_cluster_record", AsyncMock(return_value=(await cluster.read()).deploys))
     cluster.hosts["ams"].is_off = True
-    async with connections.connect_machines(
+    async with deploy_machines.connect_machines(
         cluster.cluster_dir, cluster.connect, cluster.news.append, optional=["ams"]
     ) as machines:
         await machines.read_state()
@@ -348,9 +348,9 @@ async def test_provision_waits_for_a_catch_up_that_has_the_lock(
 
 @pytest.fixture
 def app_machines(monkeypatch: pytest.MonkeyPatch) -> None:
-    choose_record = connections.choose_record
-    monkeypatch.setattr(connections.DeployMachines, "is_node", lambda *_: False)
-    monkeypatch.setattr(connections, "choose_record", lambda *facts: choose_record(*facts[:-1], nodes=()))
+    choose_record = deploy_machines.choose_record
+    monkeypatch.setattr(deploy_machines.DeployMachines, "is_node", lambda *_: False)
+    monkeypatch.setattr(deploy_machines, "choose_record", lambda *facts: choose_record(*facts[:-1], nodes=()))
 
 
 @pytest.mark.usefixtures("app_machines")

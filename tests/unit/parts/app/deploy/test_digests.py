@@ -10,7 +10,7 @@ from flightmode.errors import DeployUnfinished, MachineLeftOut
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.deploy.restart import restart_drained
-from flightmode.parts.app.machines.connections import connect_machines
+from flightmode.parts.app.machines.deploy_machines import connect_machines
 from flightmode.parts.app.machines.trusted_digests import DIGESTS, KnownDigests, compute_digest
 from flightmode.parts.app.release.static.distribute import StaticFiles
 from flightmode.store import codec

@@ -13,7 +13,7 @@ from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ImageLayer, ImageRelease
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
 from flightmode.parts.app.deploy.steps import switch_release
-from flightmode.parts.app.machines import scripts, steps
+from flightmode.parts.app.machines import disk_scripts, steps
 from flightmode.parts.app.machines.image_access import list_drop_ins
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, write_image_archive
@@ -189,7 +189,7 @@ def test_a_chunk_stays_as_long_as_a_kept_image_has_it(tmp_path: Path) -> None:
     store_image(machine, "coming", b"base", b"coming")
     store_image(machine, "half-deleted", b"half-deleted")
     (machine.root / "current").symlink_to(machine.root / "releases" / "running")
-    assert machine.sh("set -e\n" + scripts.prune_releases(PRODUCTION, ["kept", "coming"])).status == 0
+    assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["kept", "coming"])).status == 0
     assert read_chunks(machine) == {b"base", b"kept", b"running", b"coming"}
 
 

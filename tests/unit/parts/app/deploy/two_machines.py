@@ -25,7 +25,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.parts.app.deploy import drains
 from flightmode.parts.app.deploy.over_ssh import Deployer
-from flightmode.parts.app.machines import connections
+from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.health_check import UNHEALTHY, UNSERVED
 from flightmode.parts.app.machines.lock_scripts import BUSY
 from flightmode.parts.app.release.archive import PackedRelease
@@ -175,7 +175,7 @@ class Site:
         self.events, self.news = list[str](), list[News]()
         monkeypatch.setattr(drains, "operator_client", self._client)
         monkeypatch.setattr(drains, "FOLLOW_S", 0)
-        monkeypatch.setattr(connections, "read_order_keys", lambda _: OrderKeys(self.keys))
+        monkeypatch.setattr(deploy_machines, "read_order_keys", lambda _: OrderKeys(self.keys))
         monkeypatch.setattr(ClusterDir, "find_operator_cert", lambda *_: (Path(), "client"))
 
     def deploys(self, *without: str) -> Deployer:

@@ -17,10 +17,12 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.app.worker_lease import ROUND_S, TAKE_OVER_S
 from flightmode.parts.app.deploy.steps import switch_release
-from flightmode.parts.app.machines import health_check, scripts
-from flightmode.parts.app.machines.connections import DeployMachines, SshLink
+from flightmode.parts.app.machines import health_check
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.health_check import AppHealthCheck, wait_until_healthy
+from flightmode.parts.app.machines.links import SshLink
 from flightmode.parts.app.machines.steps import RunScript
+from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.parts.app.release.static import static_store
 from flightmode.parts.app.workers.rules.lease import WorkerLeaseHolder
 from flightmode.remote.port import RemoteCommandResult
@@ -245,5 +247,5 @@ def test_only_a_switch_behind_an_entry_fetches_the_pages_files() -> None:
     config = parse_config(f'{WITH_ENTRY}static = {{ "/static/" = "files" }}\n')
     wanted = f'"checks_assets": true, "static_tree": "{config.app.instance.root}/static/served"'
     assert f'{wanted}, "static_prefixes": ["/static/"]' in switch_release(config, "a")
-    assert wanted not in scripts.check_health(config, within_s=0, is_steady=False)
+    assert wanted not in check_health(config, within_s=0, is_steady=False)
     assert wanted not in switch_release(parse_config(WITHOUT_ENTRY), "a")

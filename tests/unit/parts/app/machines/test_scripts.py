@@ -11,7 +11,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.parts.app.deploy.steps import run_migration, switch_release
-from flightmode.parts.app.machines import lock_scripts, scripts
+from flightmode.parts.app.machines import disk_scripts, lock_scripts
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
 from tests.unit.parts.app.machines.scratch import Scratch
@@ -77,7 +77,7 @@ def test_a_kept_release_may_have_any_letter_in_its_name(tmp_path: Path) -> None:
     for name in ("v2-zulu", "fix-login", "old"):
         (releases / name).mkdir(parents=True)
     (machine.root / "current").symlink_to(releases / "fix-login")
-    assert machine.sh("set -e\n" + scripts.prune_releases(PRODUCTION, ["v2-zulu"])).status == 0
+    assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["v2-zulu"])).status == 0
     assert sorted(release.name for release in releases.iterdir()) == ["fix-login", "v2-zulu"]
 
 
@@ -88,7 +88,7 @@ def test_a_release_that_a_job_uses_stays_although_no_release_is_the_previous_one
         (releases / name).mkdir(parents=True)
     (machine.root / "current").symlink_to(releases / "a")
     with subprocess.Popen(["sed", ""], stdin=subprocess.PIPE, cwd=releases / "c"):
-        assert machine.sh("set -e\n" + scripts.prune_releases(PRODUCTION, ["a"])).status == 0
+        assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["a"])).status == 0
     assert sorted(release.name for release in releases.iterdir()) == [*"ac"]
 
 
@@ -100,11 +100,11 @@ def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     (machine.root / "current").symlink_to(releases / "a")
     (machine.root / "previous").symlink_to(releases / "b")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=releases / "c"):
-        full = machine.sh("set -e\n" + scripts.free_disk_space(PRODUCTION, ["d"], 2**60))
+        full = machine.sh("set -e\n" + disk_scripts.free_disk_space(PRODUCTION, ["d"], 2**60))
     assert sorted(each.name for each in releases.iterdir()) == [*"abcd"]
     assert full.status == 1
     assert "MB free, and a new release needs" in full.out
-    receive = scripts.receive_file(PRODUCTION, PRODUCTION.archives_dir, "f", hashlib.sha256(b"whole").hexdigest())
+    receive = disk_scripts.receive_file(PRODUCTION, PRODUCTION.archives_dir, "f", hashlib.sha256(b"whole").hexdigest())
     assert machine.sh(receive, b"who").status != 0
     assert not [*(machine.root / "archives").iterdir()]
 
@@ -114,7 +114,7 @@ def test_a_package_cache_that_has_outgrown_the_release_starts_over(tmp_path: Pat
     (machine.root / "cache").mkdir(parents=True)
     for cached_mb, stays in ((2000, True), (3000, False)):
         machine.program("bin/du", f"#!/bin/sh\ncase $2 in */cache) echo {cached_mb} ;; *) echo 1 ;; esac")
-        assert machine.sh(scripts.free_disk_space(PRODUCTION, [], 0)).status == 0
+        assert machine.sh(disk_scripts.free_disk_space(PRODUCTION, [], 0)).status == 0
         assert (machine.root / "cache").exists() == stays
 
 
@@ -162,4 +162,4 @@ def test_only_files_with_another_content_are_named(tmp_path: Path) -> None:
     for path in files:
         Path(path).write_text("a")
     digests = {path: compute_digest(content) for path, content in files.items()}
-    assert Scratch(tmp_path).sh(scripts.compare_digests(digests)).out == f"{tmp_path}/b\n"
+    assert Scratch(tmp_path).sh(disk_scripts.compare_digests(digests)).out == f"{tmp_path}/b\n"

@@ -15,7 +15,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.config.app import Application
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.parts.app.machines import scripts
+from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.project.rules.build_plan import plan_build
 from flightmode.parts.app.release.archive import read_plan
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
@@ -52,7 +52,7 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
         (machine.root / "releases" / release).mkdir(parents=True)
         (machine.root / "pythons" / python).mkdir(parents=True)
         (machine.root / "built" / release).write_text(f"{machine.root}/pythons/{python}/bin/python")
-    assert machine.sh("set -e\n" + scripts.prune_releases(PRODUCTION, ["b"])).status == 0
+    assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["b"])).status == 0
     assert [each.name for each in (machine.root / "pythons").iterdir()] == ["3.12.10"]
 
 

@@ -10,7 +10,8 @@ import pytest
 from uv import find_uv_bin
 
 from flightmode.config import parse_config
-from flightmode.parts.app.machines.connections import DeployMachines, SshLink
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import SshLink
 from flightmode.parts.app.machines.state import DeployMachineState
 from flightmode.parts.app.project.rules.build_failures import NO_PYTHON
 from flightmode.parts.app.project.rules.build_plan import plan_build

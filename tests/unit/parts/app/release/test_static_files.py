@@ -11,7 +11,8 @@ from flightmode.model.app.app_paths import PROJECT_LINK, ROOT
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.machines import lock_scripts
-from flightmode.parts.app.machines.connections import DeployMachines, SshLink
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import SshLink
 from flightmode.parts.app.machines.state import DeployMachineState
 from flightmode.parts.app.release.static import static_store
 from flightmode.parts.app.release.static.catalog import (

@@ -7,7 +7,7 @@ from flightmode.config import parse_config
 from flightmode.model.app import app_paths, app_report
 from flightmode.parts.app.machines.provision.units import render_app_units
 from flightmode.parts.app.workers.local_app_state import AppWatcher
-from flightmode.parts.app.workers.provision.worker_exit_lease_script import WORKER_SCRIPT
+from flightmode.parts.app.workers.provision.monitoring import WORKER_SCRIPT
 from tests.unit.provision.plan_setup import TEXT
 
 APP = '\n[app]\ncommand = "web"\nrun_once = ["beat"]\nworkers = { mail = "m", beat = "b" }\n'

@@ -13,7 +13,7 @@ import pytest
 from flightmode.model.app import app_paths, app_report
 from flightmode.parts.app.deploy.provision import unit_change_commands
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
-from flightmode.parts.app.machines.scripts import STILL_FINISHING
+from flightmode.parts.app.machines.unit_scripts import STILL_FINISHING
 from flightmode.parts.app.workers import replace_workers, steps
 from flightmode.parts.app.workers.replace_workers import RunningWorker, ask_to_finish, measure_memory
 from tests.unit.parts.app.machines.scratch import Scratch

@@ -8,10 +8,10 @@ import re
 import secrets
 import socket
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
-from typing import Final, Protocol
+from dataclasses import replace
+from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
@@ -21,22 +21,27 @@ from flightmode.errors import (
     DeployBusy,
     DeployUnfinished,
     FlightmodeError,
-    HostKeyChanged,
-    HostRefused,
     HostUnreachable,
-    MachineLeftOut,
     RecordUnreadable,
 )
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.app.releases import PATH, ReleasesOverview
 from flightmode.operations.clients.api import ClusterClient
-from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.machines import lock_scripts, steps
 from flightmode.parts.app.machines.health_check import UNCHECKED, UNHEALTHY
+from flightmode.parts.app.machines.links import (
+    Connect,
+    MachineLink,
+    SshLink,
+    failure_output,
+    find_problem,
+    open_links,
+    run_on_each,
+)
 from flightmode.parts.app.machines.record_copies import (
     RecordChoice,
     RecordCopy,
@@ -46,13 +51,12 @@ from flightmode.parts.app.machines.record_copies import (
     has_safe_release_names,
     load_copy,
 )
-from flightmode.parts.app.machines.scripts import STILL_FINISHING
 from flightmode.parts.app.machines.state import DeployMachineState, Problem
 from flightmode.parts.app.machines.trusted_digests import DIGESTS, DigestFile, compute_digest
+from flightmode.parts.app.machines.unit_scripts import STILL_FINISHING
 from flightmode.pki.signing_keys import read_order_keys
 from flightmode.process.background_tasks import start_reported_task
-from flightmode.remote.port import RemoteCommandResult, RemoteHost
-from flightmode.remote.ssh import SshHost
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.shell_template import sh
 from flightmode.store import codec
 
@@ -61,37 +65,6 @@ _POLL_S: Final = 0.5
 _NODES_WITHIN_S: Final = 2.0
 CATCH_UP_HOLDER: Final = "the cluster's catch-up"
 """The lock's holder for which others wait, because no person has chosen its time."""
-
-
-class MachineLink(Protocol):
-    """Carries steps to one machine.  Raises HostUnreachable, after which the step may or may not have run."""
-
-    async def perform(self, step: steps.MachineStep, token: str, stdin: bytes | None = None) -> RemoteCommandResult: ...
-
-    async def close(self) -> None: ...
-
-
-Connect = Callable[[ClusterDir, str], Awaitable[RemoteHost]]
-OpenLink = Callable[[str], Awaitable[MachineLink]]
-
-
-@dataclass(frozen=True, slots=True)
-class SshLink:
-    """Renders each step here, and runs it over SSH."""
-
-    config: Config
-    remote: RemoteHost
-
-    async def perform(self, step: steps.MachineStep, token: str, stdin: bytes | None = None) -> RemoteCommandResult:
-        return await self.remote.run(step.render(self.config, token), stdin=stdin, within_s=step.within_s)
-
-    async def close(self) -> None:
-        await self.remote.close()
-
-
-async def connect_by_ssh(cluster_dir: ClusterDir, machine: str) -> RemoteHost:
-    """Connect to a machine."""
-    return await SshHost.connect(machine, cluster_dir.host_of(machine), ssh_login_of(cluster_dir, machine))
 
 
 class DeployMachines:
@@ -394,69 +367,3 @@ async def fetch_cluster_record(cluster_dir: ClusterDir) -> DeployRecord | None:
             answers = await run_on_each(nodes, lambda node: ask(cluster, node))
             return max(filter(None, answers.values()), key=lambda record: record.serial, default=None)
     return None
-
-
-@asynccontextmanager
-async def open_links(
-    names: Sequence[str], open_link: OpenLink, optional: Collection[str]
-) -> AsyncIterator[dict[str, MachineLink]]:
-    """Yield a link to each machine that answers.
-
-    Raises MachineLeftOut if one that is not `optional` does not answer, and DeployUnfinished if a link breaks later.
-    """
-    async with AsyncExitStack() as stack:
-
-        async def try_link(name: str) -> MachineLink | None:
-            try:
-                link = await open_link(name)
-            except (HostUnreachable, HostRefused, HostKeyChanged) as failure:
-                if name in optional:
-                    return None
-                if not isinstance(failure, HostUnreachable) or len(names) == 1:
-                    raise
-                raise build_left_out_error(name, failure) from None
-            stack.push_async_callback(link.close)
-            return link
-
-        links = await run_on_each(names, try_link)
-        try:
-            yield {name: link for name, link in links.items() if link is not None}
-        except HostUnreachable as failure:
-            name = failure.message.partition(":")[0]
-            text = f"lost the connection to {name}. Type the same command again: it continues."
-            raise DeployUnfinished(text) from failure
-
-
-def build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
-    """Return the error for a machine that does not answer at the start."""
-    remedy = f"Start that machine, or repeat the command with `{sh(t'--without {name}')}`."
-    return MachineLeftOut(f"{failure.message}.\n{remedy}", hint=failure.hint_text, changed_nothing=True)
-
-
-async def run_on_each[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
-    """Work on all machines at once.  The first error is raised when all have ended."""
-    listed = list(names)
-    results = dict[str, T]()
-    outcomes = await asyncio.gather(*map(work, listed), return_exceptions=True)
-    for name, outcome in zip(listed, outcomes, strict=True):
-        if isinstance(outcome, BaseException):
-            raise outcome
-        results[name] = outcome
-    return results
-
-
-async def try_on_each(names: Iterable[str], work: Callable[[str], Awaitable[Problem | None]]) -> dict[str, Problem]:
-    """Work on all machines at once, and return the problems of those on which it has failed."""
-    outcomes = await run_on_each(names, work)
-    return {name: problem for name, problem in outcomes.items() if problem is not None}
-
-
-def find_problem(ran: RemoteCommandResult) -> Problem | None:
-    """Return a command's problem, or None if it has succeeded."""
-    return None if ran.status == 0 else Problem(failure_output(ran))
-
-
-def failure_output(ran: RemoteCommandResult) -> str:
-    """Return what a failed command has printed.  Never empty."""
-    output = "\n".join(filter(None, (ran.out.strip(), ran.err.strip())))
-    return output or f"exit status {ran.status}"

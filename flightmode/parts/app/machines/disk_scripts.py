@@ -1,35 +1,21 @@
 """The shell commands with which a deploy changes one machine.  Each may be repeated.  Pure."""
 
-import json
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.derived.derive_entry_site import health_check_path, site_of
-from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
 from flightmode.model.hosts.durable_shell import (
     render_durable_move,
     render_durable_write,
 )
-from flightmode.model.web.nginx_paths import SERVED, STATIC
-from flightmode.parts.app.machines import health_check
 from flightmode.parts.app.machines.sandbox import SPARE_MB, measure_free_mb
+from flightmode.parts.app.machines.unit_scripts import INSPECT_WORKERS, list_app_units
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
-from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
 
-STEADY_S: Final = 5.0
-"""How long workers must stay up."""
 _CACHE_MB: Final = 2048
-
-
-def list_app_units(config: Config) -> list[str]:
-    """Return the web server's unit, and then those of the workers."""
-    at = config.app.instance
-    return [at.web_unit, *map(at.worker_unit_name, config.app.workers)] if config.app.command else []
 
 
 def inspect_machine(config: Config) -> str:
@@ -99,33 +85,6 @@ chmod 640 "$draft"
 {render_durable_move('"$draft"', sh(t"{directory}/{name}")):raw}""")
 
 
-def check_health(
-    config: Config,
-    *,
-    within_s: float,
-    is_steady: bool,
-    units: Sequence[str] | None = None,
-    since: str = "$(($(date +%s) - 60))",
-    checks_assets: bool = False,
-) -> str:
-    """Wait until the application is healthy, or exit with `health_check.UNHEALTHY`."""
-    site, units = site_of(config), list_app_units(config) if units is None else units
-    wanted = health_check.AppHealthCheck(
-        config.entry.port,
-        site.host if site else "localhost",
-        health_check_path(config),
-        None if config.app.check_path else config.entry.health_status,
-        list(units),
-        within_s,
-        STEADY_S if is_steady and units[1:] else 0.0,
-        # Without an entry, a web server of the user's may have the files.
-        checks_assets=checks_assets and site is not None,
-        static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
-        static_prefixes=list(config.app.static),
-    )
-    return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(wanted))]} {since:raw}")
-
-
 def write_atomically(at: AppInstance, path: str, text: str) -> str:
     return render_durable_write(sh(t"printf '%s\\n' {text}"), path, f"{at.root}/draft")
 
@@ -139,14 +98,3 @@ def prune_pythons(root: str, built: str) -> str:
         rm -rf "$each" "{root}/cache/${{each##*/}}"
     }}
 done"""
-
-
-WORKERS_RUNTIME_DIR: Final = f"/run/{app_report.RUNTIME}"
-
-LIST_WORKERS: Final = f"cd {UNITS} && ls -d {app_paths.worker_unit('*')} 2>/dev/null || true"
-
-STILL_FINISHING: Final = "still finishing: "
-
-INSPECT_WORKERS: Final = f"""[ -z "$({LIST_WORKERS})" ] || echo workers installed
-for each in {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}; do [ ! -e "$each" ] || echo workers paused; done"""
-"""Its last line says whether the machine has workers, and whether they are paused."""
