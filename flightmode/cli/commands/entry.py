@@ -20,7 +20,7 @@ from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 from flightmode.parts.entry.checks.readiness import wait_until_ready
-from flightmode.parts.entry.drain import commands as wishes
+from flightmode.parts.entry.drain import commands as drain_commands
 from flightmode.parts.entry.state.node_requests import fetch_overview
 from flightmode.shell_template import sh
 
@@ -97,8 +97,8 @@ def drain(
     """
     report = make_progress_printer(json=json, words=err)
 
-    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
-        return wishes.drain_machine(cluster, machine, app_only=app_only, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[drain_commands.EntryChangeResult]:
+        return drain_commands.drain_machine(cluster, machine, app_only=app_only, within_s=within, report=report)
 
     done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
     what = f"the application on {machine}" if app_only else machine
@@ -125,8 +125,8 @@ def undrain(
     """
     report = make_progress_printer(json=json, words=err)
 
-    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
-        return wishes.undrain_machine(cluster, machine, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[drain_commands.EntryChangeResult]:
+        return drain_commands.undrain_machine(cluster, machine, within_s=within, report=report)
 
     done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
     _print_result(done, f"{machine} is no longer drained", {"machine": machine, "drained": False}, json=json)
@@ -150,8 +150,8 @@ def maintenance(
     """
     report, on = make_progress_printer(json=json, words=err), switch is MaintenanceSwitch.ON
 
-    def act(cluster: ClusterClient) -> Awaitable[wishes.EntryChangeResult]:
-        return wishes.set_maintenance(cluster, on=on, within_s=within, report=report)
+    def act(cluster: ClusterClient) -> Awaitable[drain_commands.EntryChangeResult]:
+        return drain_commands.set_maintenance(cluster, on=on, within_s=within, report=report)
 
     done = _run_entry_action(config, tls, act, is_guarded=not during_flight)
     text = "maintenance is on; to end it: flightmode maintenance off" if on else "maintenance is off"
@@ -173,7 +173,7 @@ def _run_entry_action[T](
     return asyncio.run(go())
 
 
-def _print_result(done: wishes.EntryChangeResult, text: str, keys: dict[str, object], *, json: bool) -> None:
+def _print_result(done: drain_commands.EntryChangeResult, text: str, keys: dict[str, object], *, json: bool) -> None:
     if json:
         print_json(keys | asdict(done))
         return

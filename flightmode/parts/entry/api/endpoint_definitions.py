@@ -122,7 +122,7 @@ REQUEST_DNS_TRIAL: Final = _build_post_endpoint(
 def list_unused_routes() -> list[Route]:
     """Return routes that check the body, and then say that there is no entry."""
     endpoints = GET_OVERVIEW, RECEIVE_REPORT, DRAIN, UNDRAIN, SET_MAINTENANCE, REQUEST_DNS_TRIAL
-    return [(each, partial(_refuse_request, each)) for each in endpoints]
+    return [(endpoint, partial(_refuse_request, endpoint)) for endpoint in endpoints]
 
 
 async def _refuse_request(endpoint: Endpoint, request: Request) -> Response:

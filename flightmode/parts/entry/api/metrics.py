@@ -31,9 +31,9 @@ def collect_entry_metrics(evidence: CustomerEvidence) -> Iterator[Metric]:
         return
     status = entry_status(entry)
     values: dict[str, dict[str, float | None]] = {
-        _SERVING: {each.name: each.state == "serving" for each in status.machines},
-        _IN_DNS: {each.name: each.in_dns for each in status.machines},
-        _FAILED: {name: e.failed / max(e.requests, 1) for name, e in entry.reports.items()},
+        _SERVING: {machine.name: machine.state == "serving" for machine in status.machines},
+        _IN_DNS: {machine.name: machine.in_dns for machine in status.machines},
+        _FAILED: {name: report.failed / max(report.requests, 1) for name, report in entry.reports.items()},
         _MAINTENANCE: {"": status.maintenance},
         _ENDS: {"": status.certificate_ends_wall_s},
     }

@@ -45,23 +45,28 @@ class EntryReportCache:
     def __init__(
         self, site: EntrySite, records: EntryRecords, now_s: Callable[[], float], wall_s: Callable[[], float]
     ) -> None:
-        self.site, self.records, self.wall_s = site, records, wall_s
+        self.site = site
+        self.records = records
+        self.wall_s = wall_s
         self.read_site: Callable[[], EntrySite] = lambda: site
         """The site with its present static URLs and health check.  All else stays as in `site`."""
-        self._now_s, self._began_s = now_s, now_s()
+        self._now_s = now_s
+        self._began_s = now_s()
         self._reports: dict[str, tuple[float, EntryReport]] = {}
         self._copy: _CachedState | None = None
         self._freshness = ProbeFreshness()
         self._problem = ""
-        self._orders_s = self._awaited_until_s = self._began_s
+        self._orders_s = self._began_s
+        self._awaited_until_s = self._began_s
         self._maintenance_s: float | None = None
 
-    def store_report(self, heard: LatestEntryReport) -> None:
+    def store_report(self, latest: LatestEntryReport) -> None:
         """Keep a listed machine's report, unless a newer one is known."""
-        machine, at_s = heard.report.machine, self._now_s() - heard.ago_s
+        machine = latest.report.machine
+        at_s = self._now_s() - latest.ago_s
         is_newest = machine not in self._reports or self._reports[machine][0] <= at_s
-        if is_newest and any(each.name == machine for each in self.site.machines):
-            self._reports[machine] = at_s, heard.report
+        if is_newest and any(listed.name == machine for listed in self.site.machines):
+            self._reports[machine] = at_s, latest.report
 
     def has_late_report(self) -> bool:
         """Whether an entry's report is late here, so that another node may know more."""
@@ -77,7 +82,8 @@ class EntryReportCache:
         copy = self._copy
         if copy is None or self._now_s() - copy.read_s > RECORDS_FRESH_S:
             return None
-        requests, certificate = copy.state.wishes, copy.state.certificate.value
+        requests = copy.state.wishes
+        certificate = copy.state.certificate.value
         is_awaited = self._now_s() < self._awaited_until_s
         orders = EntryOrders(copy.state.revision, requests.revision, requests.value, is_awaited=is_awaited)
         fault = copy.state.fault
@@ -97,16 +103,18 @@ class EntryReportCache:
 
     def overview(self) -> EntryOverview:
         """Return everything but the keys."""
-        now_s, copy = self._now_s(), self._copy
-        reports = (each for _, each in sorted(self._reports.items()))
-        heard = tuple(LatestEntryReport(round(now_s - at_s, 3), report) for at_s, report in reports)
-        seen = EntryOverview(self.read_site(), self.wall_s(), round(now_s - self._began_s, 3), heard)
+        now_s = self._now_s()
+        copy = self._copy
+        reports = (stored for _, stored in sorted(self._reports.items()))
+        latest = tuple(LatestEntryReport(round(now_s - at_s, 3), report) for at_s, report in reports)
+        overview = EntryOverview(self.read_site(), self.wall_s(), round(now_s - self._began_s, 3), latest)
         if copy is None:
-            return seen
-        state, ago_s = copy.state, round(now_s - copy.read_s, 3)
+            return overview
+        state = copy.state
+        ago_s = round(now_s - copy.read_s, 3)
         ended_s = self._maintenance_s
         return replace(
-            seen,
+            overview,
             records_ago_s=ago_s,
             wishes_revision=state.wishes.revision,
             wishes=drop_stale_drains(state.wishes.value, self.site),
@@ -125,7 +133,8 @@ class EntryReportCache:
         A new etcd counts from 1 again, so revisions only order reads that overlap.
         Raises StoreError.
         """
-        sent_s, before = self._now_s(), self._copy
+        sent_s = self._now_s()
+        before = self._copy
         state = await self.records.read()
         if self._copy is before or self._cached_revision() <= state.revision:
             probes = self._freshness.filter_fresh(state.probes, self._now_s(), self.wall_s())

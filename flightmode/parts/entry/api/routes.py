@@ -76,18 +76,21 @@ class EntryRoutes:
         by = caller_of(request).name
         drain = MachineDrain(body.machine, by, self.entries.wall_s(), body.app_only, body.is_behind)
         what = f"drain {body.machine}"
-        return await self._store_request(request, what, lambda w: wishes.add_drain(w, drain, self.entries.overview()))
+        return await self._store_request(
+            request, what, lambda before: wishes.add_drain(before, drain, self.entries.overview())
+        )
 
     async def undrain(self, request: Request) -> Response:
-        machine, site = ((await bodies.parse_body(request, UndrainBody)).machine, self.entries.site)
+        machine = (await bodies.parse_body(request, UndrainBody)).machine
+        site = self.entries.site
         what = f"undrain {machine}"
-        return await self._store_request(request, what, lambda w: wishes.remove_drain(w, machine, site))
+        return await self._store_request(request, what, lambda before: wishes.remove_drain(before, machine, site))
 
     async def set_maintenance(self, request: Request) -> Response:
         is_on = (await bodies.parse_body(request, MaintenanceBody)).on
         wanted = MaintenanceMode(caller_of(request).name, self.entries.wall_s()) if is_on else None
         what = f"maintenance {'on' if is_on else 'off'}"
-        return await self._store_request(request, what, lambda w: wishes.set_maintenance(w, wanted))
+        return await self._store_request(request, what, lambda before: wishes.set_maintenance(before, wanted))
 
     async def request_dns_trial(self, request: Request) -> Response:
         await bodies.parse_body(request, TrialBody)
@@ -95,7 +98,7 @@ class EntryRoutes:
             text = "flightmode.toml names no DNS provider to test: set entry.dns.provider"
             raise RequestWrong(text, hint="flightmode check")
         trial = uuid.uuid4().hex
-        return await self._store_request(request, "test DNS", lambda w: replace(w, trial=trial))
+        return await self._store_request(request, "test DNS", lambda before: replace(before, trial=trial))
 
     async def _store_request(
         self, request: Request, what: str, change: Callable[[EntryRequests], EntryRequests]
@@ -105,11 +108,13 @@ class EntryRoutes:
         `change` always gets the requests that it replaces, so two requests can't both pass a check
         that only one may pass.
         """
-        store, cluster = self.entries.records.store, self.entries.records.cluster
+        store = self.entries.records.store
+        cluster = self.entries.records.cluster
         audit_entry = AuditEntry(caller_of(request).name, what, self.entries.wall_s())
         for _ in range(_TRIES):
             before = (await self.entries.refresh_from_etcd()).wishes
-            after, revision = change(before.value), before.revision
+            after = change(before.value)
+            revision = before.revision
             if after != before.value:
                 log = await read_audit_log(store, cluster)
                 done = await store.commit(
@@ -129,8 +134,8 @@ def build_entry_part(api: ApiContext, entries: EntryReportCache, peers: Sequence
     """Serve `entries`, keep it fresh, and add its reports to the inbox's evidence."""
 
     def accept(answer: EntryAnswer) -> None:
-        for each in answer.root.entries:
-            entries.store_report(each)
+        for latest in answer.root.entries:
+            entries.store_report(latest)
 
     api.inbox.part_reports.append(lambda evidence: replace(evidence, entry=SiteFacts(entries.overview())))
     ask_peers = partial(poll_peers, [url + PATH for url in peers], tls, EntryAnswer, entries.has_late_report, accept)

@@ -7,12 +7,12 @@ from flightmode.parts.entry.state.rules.site_facts import EntryMachineFacts, Sit
 
 def entry_status(entry: SiteFacts) -> StatusEntry:
     """Summarize the entries."""
-    ends = (each.ends_wall_s for each in entry.reports.values() if each.fingerprint)
+    ends = (report.ends_wall_s for report in entry.reports.values() if report.fingerprint)
     return StatusEntry(
         domains=entry.seen.site.domains,
         machines=tuple(
-            StatusEntryMachine(name=each.name, state=_machine_state_label(each), in_dns=each.in_dns)
-            for each in entry.machines
+            StatusEntryMachine(name=machine.name, state=_machine_state_label(machine), in_dns=machine.in_dns)
+            for machine in entry.machines
         ),
         maintenance=entry.in_maintenance,
         certificate_ends_wall_s=min(filter(None, ends), default=None),

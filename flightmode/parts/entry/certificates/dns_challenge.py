@@ -38,7 +38,7 @@ class DnsChallenge:
         """Return why a validation could fail or do harm, or ""."""
         for domain in self.domains:
             # A wildcard no longer answers for a name that has a record below it.
-            if not any(each.name == domain and each.values for each in ledger.records):
+            if not any(records.name == domain and records.values for records in ledger.records):
                 return (
                     f"{domain} has no addresses in DNS yet. Flightmode adds them when an entry is "
                     "healthy: look at `flightmode entry`"
@@ -55,35 +55,36 @@ class DnsChallenge:
         if not records:
             return
         assert self.site.ttl_s is not None
-        for each in records:
-            before = await self.provider.read_records(each.name, "TXT")
-            if each.value not in before.values:
-                await self.provider.add_record(before, each.value, self.site.ttl_s)
-        added_s, asked = self.clocks.now_s(), self.name_servers()
-        for each in records:
-            for server in await asked.find_for_zone(locate_in_zone(self.zones, each.name, "TXT").zone):
-                await self._await_record(asked, server, each, added_s + WITHIN_S)
+        for record in records:
+            before = await self.provider.read_records(record.name, "TXT")
+            if record.value not in before.values:
+                await self.provider.add_record(before, record.value, self.site.ttl_s)
+        added_s = self.clocks.now_s()
+        name_servers = self.name_servers()
+        for record in records:
+            for server in await name_servers.find_for_zone(locate_in_zone(self.zones, record.name, "TXT").zone):
+                await self._await_record(name_servers, server, record, added_s + WITHIN_S)
         # A provider's server is many machines behind one address, and we have asked only one.
         await self.sleep(max(added_s + self.site.publish_s - self.clocks.now_s(), 0.0))
 
     async def remove_records(self, records: Sequence[ChallengeRecord]) -> None:
         """Remove the records.  Raises DnsError."""
-        for each in records:
+        for record in records:
             # Nothing can be done in a zone that flightmode.toml no longer lists.  And the witness
             # can write this list in etcd, but must not get at other records, such as SPF.
-            if longest_matching_zone(self.zones, each.name) is None or not each.name.startswith(_PREFIX):
+            if longest_matching_zone(self.zones, record.name) is None or not record.name.startswith(_PREFIX):
                 continue
-            before = await self.provider.read_records(each.name, "TXT")
-            if each.value in before.values:
-                await self.provider.remove_record(before, each.value)
+            before = await self.provider.read_records(record.name, "TXT")
+            if record.value in before.values:
+                await self.provider.remove_record(before, record.value)
 
     async def _await_record(
-        self, asked: NameServers, server: NameServer, record: ChallengeRecord, until_s: float
+        self, name_servers: NameServers, server: NameServer, record: ChallengeRecord, until_s: float
     ) -> None:
         """Wait for the value itself: a wildcard or an earlier order may answer with others."""
         while True:
             try:
-                if record.value in (await asked.query_records(server, record.name, "TXT")).values:
+                if record.value in (await name_servers.query_records(server, record.name, "TXT")).values:
                     return
                 why = (
                     f"{server.name} lacks the TXT record {record.name} after {WITHIN_S:g} s. Check "

@@ -55,10 +55,16 @@ class CertificateDuty:
         dns: DnsChallenge | None = None,
     ) -> None:
         """`dns` is None without a DNS provider.  The subject then has no wildcard."""
-        self._records, self._subject, self._authority = records, subject, authority
-        self._obstacle, self._clocks, self._dns = obstacle, clocks, dns
-        self._read_s = self._ask_s = float("-inf")
-        """When to read etcd next, and when to ask the authority next."""
+        self._records = records
+        self._subject = subject
+        self._authority = authority
+        self._obstacle = obstacle
+        self._clocks = clocks
+        self._dns = dns
+        self._read_s = float("-inf")
+        """When to read etcd next."""
+        self._ask_s = float("-inf")
+        """When to ask the authority next."""
         self._offset_s: float | None = None
         """The authority's time minus the monotonic time.  None: it has never answered."""
         self._silence = ""
@@ -116,7 +122,9 @@ class CertificateDuty:
             _log.warning("no advice from the certificate authority", why=failure.message)
             return stored
         now_s = self._clocks.now_s()
-        self._offset_s, self._silence, self._ask_again_s = advice.wall_s - now_s, "", 0.0
+        self._offset_s = advice.wall_s - now_s
+        self._silence = ""
+        self._ask_again_s = 0.0
         if advice.window is not None:
             stored = await self._save_record(stored, renewal.apply_renewal_window(record, advice.window))
         self._ask_s = now_s + _clamp(advice.again_s or ASK_EVERY_S, _ASK_RANGE_S)
@@ -124,7 +132,8 @@ class CertificateDuty:
 
     async def _renew_if_due(self, stored: StoredRecord[SiteCertificate], ledger: DnsDutyState) -> float:
         """Make an attempt if one is due and can succeed.  Return the seconds to rest."""
-        record, wall_s = stored.value, self._authority_time_s()
+        record = stored.value
+        wall_s = self._authority_time_s()
         if self._silence and renewal.is_renewal_due(record, self._subject, wall_s):
             await self._store_problem(stored, self._silence)
             return READ_EVERY_S
@@ -146,7 +155,8 @@ class CertificateDuty:
         stored = await self._save_record(
             stored, renewal.record_attempt(stored.value, self._subject, self._authority_time_s())
         )
-        account_key, order = stored.value.account_key, stored.value.attempts.order
+        account_key = stored.value.account_key
+        order = stored.value.attempts.order
         try:
             if order is None:
                 order = await self._authority.place(account_key)

@@ -54,10 +54,10 @@ class HttpChallengeCheck:
         connector = aiohttp.TCPConnector(force_close=True, ssl=False)
         headers = {"User-Agent": "Flightmode-probe"}
         async with aiohttp.ClientSession(connector=connector, headers=headers) as session:
-            found = await asyncio.gather(
-                *(self._check_domain(session, each, thumbprint, ledger, wall_s) for each in self.site.domains)
+            obstacles = await asyncio.gather(
+                *(self._check_domain(session, domain, thumbprint, ledger, wall_s) for domain in self.site.domains)
             )
-        return next(filter(None, found), "")
+        return next(filter(None, obstacles), "")
 
     async def _check_domain(
         self, session: aiohttp.ClientSession, domain: str, thumbprint: str, ledger: DnsDutyState, wall_s: float
@@ -74,8 +74,8 @@ class HttpChallengeCheck:
             to_do = f"Add them at your DNS provider: {', '.join(ours)}"
         if not addresses:
             return f"{domain} has no addresses in DNS yet. {to_do}"
-        asked = (self._check_with_nat_fallback(session, domain, each, thumbprint) for each in addresses)
-        obstacle = self._describe_faults(domain, addresses, await asyncio.gather(*asked))
+        checks = (self._check_with_nat_fallback(session, domain, address, thumbprint) for address in addresses)
+        obstacle = self._describe_faults(domain, addresses, await asyncio.gather(*checks))
         if not obstacle and any(records.name == domain and records.is_proxied for records in ledger.records):
             return await self._check_through_cloudflare(session, domain, thumbprint)
         return obstacle
@@ -90,7 +90,9 @@ class HttpChallengeCheck:
         except DnsError:
             # This node's resolver must not hold up a renewal.
             return ""
-        outcomes = await asyncio.gather(*(self._check_address(session, domain, one, thumbprint) for one in addresses))
+        outcomes = await asyncio.gather(
+            *(self._check_address(session, domain, address, thumbprint) for address in addresses)
+        )
         for outcome in outcomes:
             if outcome.status in cloudflare.CERTIFICATE_ERRORS:
                 return f"{domain} fails the authority's challenge: {outcome.fault}. {_THROUGH_CLOUDFLARE}"
@@ -103,7 +105,8 @@ class HttpChallengeCheck:
             # A node without IPv6 can't judge such an address, and must still renew.
             if not fault or (fault == _NO_ROUTE and ":" in address and "" in faults):
                 continue
-            machine, port = self.site.machine_by_address.get(address), self.site.http_port
+            machine = self.site.machine_by_address.get(address)
+            port = self.site.http_port
             to_do = (
                 f"Check that the entry on {machine} runs, and that its port {port} is open"
                 if machine
@@ -129,7 +132,7 @@ class HttpChallengeCheck:
     ) -> _Outcome:
         """Ask one address.  Behind NAT, a machine often can't reach its own public address."""
         outcome = await self._check_address(session, domain, address, thumbprint)
-        own = next((each for each in self.site.machines if each.name == self.me), None)
+        own = next((machine for machine in self.site.machines if machine.name == self.me), None)
         if outcome.fault and own and address in own.addresses and own.host not in own.addresses:
             at_host = await self._check_address(session, domain, own.host, thumbprint)
             return outcome if at_host.fault else at_host

@@ -22,27 +22,30 @@ SILENT_S: Final = 15.0
 
 async def collect_entry_facts(cluster: ClusterClient, writers: Collection[str], report: Report) -> EntryPreflightFacts:
     """Have these nodes test the DNS provider, if there is one.  A failure is part of the facts."""
-    seen = None
+    overview = None
     try:
-        seen = await fetch_overview(cluster)
-        if seen.site.ttl_s is None:
-            return EntryPreflightFacts(seen)
+        overview = await fetch_overview(cluster)
+        if overview.site.ttl_s is None:
+            return EntryPreflightFacts(overview)
         accepted = await post_request(cluster, TRIAL_PATH, {})
     except FlightmodeError as failure:
-        return EntryPreflightFacts(seen, failure.message, failure.hint_text, trial_ids=())
-    ids, began_s = {accepted["trial"]}, time.monotonic()
+        return EntryPreflightFacts(overview, failure.message, failure.hint_text, trial_ids=())
+    ids = {accepted["trial"]}
+    began_s = time.monotonic()
 
-    def rule(now: EntryOverview) -> Sequence[PendingCondition]:
-        if has_revision(now, accepted["revision"]):
+    def rule(latest: EntryOverview) -> Sequence[PendingCondition]:
+        if has_revision(latest, accepted["revision"]):
             # Somebody else's later test replaces this one, and is as good.
-            ids.add(now.wishes.trial)
+            ids.add(latest.wishes.trial)
         is_early = time.monotonic() - began_s < SILENT_S
-        due = set(writers) if is_early else {each.node for each in now.probes} & set(writers)
-        left = sorted(due - {each.node for each in now.trials if each.id in ids})
+        due = set(writers) if is_early else {probes.node for probes in latest.probes} & set(writers)
+        left = sorted(due - {trial.node for trial in latest.trials if trial.id in ids})
         if left:
             return [PendingCondition("trial", "", f"the DNS test record of {', '.join(left)}")]
-        results = list_results(now.dns, (each for each in now.trials if each.id in ids))
-        return [PendingCondition("trial", "", f"a failover at {e.name}") for e in results if not e.has_ended]
+        results = list_results(latest.dns, (trial for trial in latest.trials if trial.id in ids))
+        return [
+            PendingCondition("trial", "", f"a failover at {result.name}") for result in results if not result.has_ended
+        ]
 
-    waited = await wait_for_rule(cluster, seen, rule, WITHIN_S, report)
+    waited = await wait_for_rule(cluster, overview, rule, WITHIN_S, report)
     return EntryPreflightFacts(waited.seen, trial_ids=ids)

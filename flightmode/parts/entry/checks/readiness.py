@@ -37,12 +37,14 @@ async def wait_until_ready(
     the URL is not fetched.
     """
     began_s = time.monotonic()
-    seen = await fetch_overview(cluster)
+    overview = await fetch_overview(cluster)
     reported: list[str] = []
     while True:
-        waited = await wait_for_rule(cluster, seen, list_readiness_waits, began_s + within_s - time.monotonic(), report)
-        seen = waited.seen
-        problems = [] if waited.left or fetch_site is None else await fetch_site(seen.site)
+        waited = await wait_for_rule(
+            cluster, overview, list_readiness_waits, began_s + within_s - time.monotonic(), report
+        )
+        overview = waited.seen
+        problems = [] if waited.left or fetch_site is None else await fetch_site(overview.site)
         took_s = time.monotonic() - began_s
         failures = [problem.text for problem in problems if problem.is_failure]
         if not failures or took_s >= within_s:
@@ -50,7 +52,7 @@ async def wait_until_ready(
                 if not problem.is_failure:
                     report(Caution(problem.text))
             left = waited.left or tuple(PendingCondition("public", "", failure) for failure in failures)
-            return EntryWaitResult(seen, left, took_s)
+            return EntryWaitResult(overview, left, took_s)
         for failure in failures:
             if failure not in reported:
                 report(f"waiting: {failure}")

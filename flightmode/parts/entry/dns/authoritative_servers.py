@@ -33,13 +33,13 @@ class AuthoritativeServers:
 
     async def find_for_zone(self, zone: str) -> tuple[NameServer, ...]:
         if self.given:
-            return tuple(NameServer(each, (each,)) for each in self.given)
+            return tuple(NameServer(address, (address,)) for address in self.given)
         try:
             resolver = self.resolver or dns.asyncresolver.Resolver()
             async with asyncio.timeout(DEADLINE_S):
                 listed = await resolver.resolve(f"{zone}.", "NS")
-                names = sorted(each.to_text().lower() for each in listed)
-                return tuple(await asyncio.gather(*(_resolve_name_server(resolver, each) for each in names)))
+                names = sorted(record.to_text().lower() for record in listed)
+                return tuple(await asyncio.gather(*(_resolve_name_server(resolver, name) for name in names)))
         except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             raise DnsError(f"{zone} has no name servers in DNS: check entry.dns.zones") from None
         except (dns.exception.DNSException, TimeoutError) as failure:
@@ -47,7 +47,8 @@ class AuthoritativeServers:
             raise DnsError(f"this node can't look up the name servers of {zone} ({why})") from None
 
     async def query_records(self, server: NameServer, name: str, kind: str) -> DnsRecordSet:
-        place, failures = RecordLocation(name, name, kind), []
+        place = RecordLocation(name, name, kind)
+        failures = []
         for address in server.addresses:
             query = dns.message.make_query(name, kind, flags=0)
             try:
@@ -65,7 +66,7 @@ async def _resolve_name_server(resolver: dns.asyncresolver.Resolver, name: str) 
     """Look up a server's addresses.  If that fails it has none, which `query_records` reports."""
     lookups = (resolver.resolve(name, kind) for kind in ("A", "AAAA"))
     addresses: list[str] = []
-    for found in await asyncio.gather(*lookups, return_exceptions=True):
-        if not isinstance(found, BaseException):
-            addresses += sorted(each.to_text() for each in found)[:_MOST_ADDRESSES]
+    for answer in await asyncio.gather(*lookups, return_exceptions=True):
+        if not isinstance(answer, BaseException):
+            addresses += sorted(record.to_text() for record in answer)[:_MOST_ADDRESSES]
     return NameServer(name.removesuffix("."), tuple(addresses))

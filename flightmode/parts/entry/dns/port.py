@@ -1,4 +1,4 @@
-"""What a DNS provider promises.  One contract suite holds all of them."""
+"""What a DNS provider promises.  One contract suite tests all of them."""
 
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -26,10 +26,10 @@ class DnsProvider(Protocol):
     """
 
     async def read_records(self, name: str, kind: str) -> DnsRecordSet:
-        """Return all records of that name and type.  A failed or partial look is an error."""
+        """Return all records of that name and type.  A failed or partial read is an error."""
 
     async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
-        """Add a value to the records that `read` has returned, and give them all this TTL.
+        """Add a value to the records that `read_records` has returned, and give them all this TTL.
 
         It may be repeated: a value that is there only gets the TTL.  A provider that has only
         certain TTLs takes the next shorter one.

@@ -62,13 +62,13 @@ def to_zone_file_value(kind: str, value: str) -> str:
     return '"' + re.sub(r'(["\\])', r"\\\1", value) + '"' if kind == "TXT" else value
 
 
-def build_record_set(place: RecordLocation, found: Iterable[DnsRecord]) -> DnsRecordSet:
+def build_record_set(place: RecordLocation, records: Iterable[DnsRecord]) -> DnsRecordSet:
     """Sum up those records of a name that have the place's type."""
-    own = [each for each in found if each.kind == place.kind]
+    own = [record for record in records if record.kind == place.kind]
     return DnsRecordSet(
         place.name,
         place.kind,
-        tuple(sorted({each.value for each in own})),
-        max((each.ttl_s for each in own if each.ttl_s is not None), default=None),
-        is_proxied=any(each.is_proxied for each in own),
+        tuple(sorted({record.value for record in own})),
+        max((record.ttl_s for record in own if record.ttl_s is not None), default=None),
+        is_proxied=any(record.is_proxied for record in own),
     )

@@ -18,19 +18,20 @@ async def resolve_addresses(name: str, servers: Sequence[str], port: int, within
     try:
         resolver = dns.asyncresolver.Resolver(configure=not servers)
         if servers:
-            resolver.port, resolver.nameservers = port, list(servers)
+            resolver.port = port
+            resolver.nameservers = list(servers)
         resolver.lifetime = within_s
-        found = await asyncio.gather(*(_resolve_values(resolver, name, kind) for kind in ("A", "AAAA")))
+        by_kind = await asyncio.gather(*(_resolve_values(resolver, name, kind) for kind in ("A", "AAAA")))
     except dns.exception.DNSException as failure:
         check = "entry.dns.name_servers" if servers else "this machine's /etc/resolv.conf"
         raise DnsError(
             f"{name} does not resolve ({type(failure).__name__}). Check the domain's name servers, and {check}"
         ) from None
-    return tuple(sorted(each for values in found for each in values))
+    return tuple(sorted(address for values in by_kind for address in values))
 
 
 async def _resolve_values(resolver: dns.asyncresolver.Resolver, name: str, kind: str) -> list[str]:
     try:
-        return [each.to_text() for each in await resolver.resolve(f"{name}.", kind)]
+        return [record.to_text() for record in await resolver.resolve(f"{name}.", kind)]
     except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []

@@ -59,10 +59,10 @@ def extract_records(answer: dns.message.Message, place: RecordLocation, server: 
     if answer.flags & dns.flags.TC:
         raise DnsError(f"the DNS server {server} has cut its answer for {place.name} short")
     return [
-        DnsRecord(dns.rdatatype.to_text(rrset.rdtype), each.to_text(), rrset.ttl, each)
+        DnsRecord(dns.rdatatype.to_text(rrset.rdtype), record.to_text(), rrset.ttl, record)
         for rrset in answer.answer
         if rrset.name == dns.name.from_text(place.name)
-        for each in rrset
+        for record in rrset
     ]
 
 

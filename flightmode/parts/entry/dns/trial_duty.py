@@ -27,8 +27,9 @@ _TRIES: Final = 3
 """All nodes write at once, and a provider may take only one change of a zone at a time."""
 _ADDRESS_LABEL: Final = "flightmode-test-address"
 """Some servers refuse an A record whose name has an underscore."""
-_STAYS, _LEAVES = "192.0.2.1", "192.0.2.2"
-"""Reserved for documentation, so no machine has them."""
+# These addresses are reserved for documentation, so no machine has them.
+_STAYS: Final = "192.0.2.1"
+_LEAVES: Final = "192.0.2.2"
 
 
 def trial_record_name(node: str, domain: str) -> str:
@@ -52,7 +53,7 @@ class _TrialResults:
 
     def longest_wait_by_server(self) -> tuple[tuple[str, float | None], ...]:
         """Return each server's longest wait.  It may serve several zones."""
-        waits = sorted(self.waits, key=lambda each: (each[0], each[1] is None, each[1]))
+        waits = sorted(self.waits, key=lambda wait: (wait[0], wait[1] is None, wait[1]))
         return tuple(dict(waits).items())
 
 
@@ -80,59 +81,63 @@ class DnsTrial:
     async def work(self, _: DutyContext) -> None:
         """Run the trial that is asked for, unless this node has published its result."""
         state = (await self.shared.read(TICK_S)).state
-        id = state.wishes.value.trial
-        if not id or any((each.node, each.id) == (self.me, id) for each in state.trials):
+        request_id = state.wishes.value.trial
+        if not request_id or any((trial.node, trial.id) == (self.me, request_id) for trial in state.trials):
             return
         # If only the write to etcd has failed, the trial is not repeated.
-        if self._last is None or self._last.id != id:
-            self._last = await self._run_trial(id, state.dns.value)
+        if self._last is None or self._last.id != request_id:
+            self._last = await self._run_trial(request_id, state.dns.value)
         await self.shared.records.write_node_record(self._last)
 
-    async def _run_trial(self, id: str, ledger: DnsDutyState) -> DnsProviderTrial:
-        found, zones = _TrialResults(), dict.fromkeys(self.zones.values())
-        await asyncio.gather(*(self._test_zone(each, ledger, found) for each in zones))
-        problem, ttl_s = next(iter(found.problems), ""), max(found.ttls_s, default=None)
-        trial = DnsProviderTrial(self.me, id, self.clocks.wall_s(), problem, found.longest_wait_by_server(), ttl_s)
+    async def _run_trial(self, request_id: str, ledger: DnsDutyState) -> DnsProviderTrial:
+        results = _TrialResults()
+        zones = dict.fromkeys(self.zones.values())
+        await asyncio.gather(*(self._test_zone(zone, ledger, results) for zone in zones))
+        problem = next(iter(results.problems), "")
+        ttl_s = max(results.ttls_s, default=None)
+        trial = DnsProviderTrial(
+            self.me, request_id, self.clocks.wall_s(), problem, results.longest_wait_by_server(), ttl_s
+        )
         if not self.tries_addresses:
             return trial
         return replace(trial, has_tried_addresses=True, names=choose_trial_domains(self.zones))
 
-    async def _test_zone(self, zone: str, ledger: DnsDutyState, found: _TrialResults) -> None:
-        domains = [domain for domain, its in self.zones.items() if its == zone]
+    async def _test_zone(self, zone: str, ledger: DnsDutyState, results: _TrialResults) -> None:
+        domains = [domain for domain, its_zone in self.zones.items() if its_zone == zone]
         tests = [DnsRecordSet(trial_record_name(self.me, domains[0]), "TXT", (secrets.token_hex(8),))]
         if self.tries_addresses:
             name = f"{_ADDRESS_LABEL}.{strip_wildcard(domains[0])}"
             tests.append(DnsRecordSet(name, "A", (_STAYS,)))
         # The TTL of a proxied name is that of Cloudflare's own addresses, which don't fail over.
-        proxied = {each.name for each in ledger.records if each.is_proxied}
+        proxied = {records.name for records in ledger.records if records.is_proxied}
         try:
-            asked = self.name_servers()
-            servers = await asked.find_for_zone(zone)
-            await self._refuse_wildcard_only(asked, servers[0], domains[0], ledger)
-            for each in tests[1:]:
-                await self._call_with_retries(partial(self._test_failover, each.name))
+            name_servers = self.name_servers()
+            servers = await name_servers.find_for_zone(zone)
+            await self._refuse_wildcard_only(name_servers, servers[0], domains[0], ledger)
+            for test in tests[1:]:
+                await self._call_with_retries(partial(self._test_failover, test.name))
             await self._call_with_retries(partial(self._add_txt_record, tests[0].name, *tests[0].values))
             began_s = self.clocks.now_s()
-            direct = [each for each in domains if each not in proxied]
-            watch = partial(self._wait_for_propagation, asked, tests, direct, began_s, found)
+            direct = [domain for domain in domains if domain not in proxied]
+            watch = partial(self._wait_for_propagation, name_servers, tests, direct, began_s, results)
             await asyncio.gather(*map(watch, servers))
         except DnsError as failure:
-            found.problems.append(failure.message)
-        for each in tests:
+            results.problems.append(failure.message)
+        for test in tests:
             try:
-                await self._call_with_retries(partial(self._remove_test_records, each.name, each.kind))
+                await self._call_with_retries(partial(self._remove_test_records, test.name, test.kind))
             except DnsError as failure:
-                text = f"the test record {each.name} was not removed: {failure.message}"
-                found.problems.append(text)
+                text = f"the test record {test.name} was not removed: {failure.message}"
+                results.problems.append(text)
 
     async def _refuse_wildcard_only(
-        self, asked: NameServers, server: NameServer, domain: str, ledger: DnsDutyState
+        self, name_servers: NameServers, server: NameServer, domain: str, ledger: DnsDutyState
     ) -> None:
         """Refuse a domain that only a wildcard answers for.  A record below it would end that."""
-        if any(each.name == domain and each.values for each in ledger.records):
+        if any(records.name == domain and records.values for records in ledger.records):
             return
         kinds = ("A", "AAAA")
-        served = [kind for kind in kinds if (await asked.query_records(server, domain, kind)).values]
+        served = [kind for kind in kinds if (await name_servers.query_records(server, domain, kind)).values]
         if served and not (await self.provider.read_records(domain, served[0])).values:
             raise DnsError(f"{domain} has no records of its own yet: a wildcard answers for it")
 
@@ -152,7 +157,7 @@ class DnsTrial:
         """Remove the test values, also an interrupted trial's, and check that they are gone."""
 
         def list_ours(records: DnsRecordSet) -> list[str]:
-            return [each for each in records.values if kind == "TXT" or each in (_STAYS, _LEAVES)]
+            return [value for value in records.values if kind == "TXT" or value in (_STAYS, _LEAVES)]
 
         records = await self.provider.read_records(name, kind)
         for value in list_ours(records):
@@ -172,30 +177,30 @@ class DnsTrial:
 
     async def _wait_for_propagation(
         self,
-        asked: NameServers,
+        name_servers: NameServers,
         tests: Sequence[DnsRecordSet],
         domains: Sequence[str],
         began_s: float,
-        found: _TrialResults,
+        results: _TrialResults,
         server: NameServer,
     ) -> None:
         """Wait until one server has the records, and note its TTLs."""
         while True:
             try:
-                served = [await asked.query_records(server, each.name, each.kind) for each in tests]
+                served = [await name_servers.query_records(server, test.name, test.kind) for test in tests]
                 took_s = self.clocks.now_s() - began_s
                 faults = list(filter(None, map(_describe_mismatch, tests, served, strict=True)))
                 if not faults:
-                    kinds = ((each, kind) for each in domains for kind in ("A", "AAAA"))
-                    sets = [*served, *[await asked.query_records(server, *each) for each in kinds]]
-                    found.ttls_s += [each.ttl_s for each in sets if each.ttl_s is not None]
-                    found.waits.append((server.name, round(took_s, 2)))
+                    kinds = ((domain, kind) for domain in domains for kind in ("A", "AAAA"))
+                    sets = [*served, *[await name_servers.query_records(server, *question) for question in kinds]]
+                    results.ttls_s += [records.ttl_s for records in sets if records.ttl_s is not None]
+                    results.waits.append((server.name, round(took_s, 2)))
                     return
                 why = f"{server.name} {faults[0]} after {WITHIN_S:g} s"
             except DnsError as failure:
                 why = failure.message
             if self.clocks.now_s() - began_s >= WITHIN_S:
-                found.waits.append((server.name, None))
-                found.problems.append(why)
+                results.waits.append((server.name, None))
+                results.problems.append(why)
                 return
             await self.sleep(_PAUSE_S)

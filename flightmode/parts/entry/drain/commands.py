@@ -1,4 +1,4 @@
-"""`flightmode drain`, `undrain` and `maintenance`: record the wish, and see the entries follow."""
+"""`flightmode drain`, `undrain` and `maintenance`: store the request in etcd, and wait until the entries follow it."""
 
 import time
 from collections.abc import Sequence
@@ -84,10 +84,10 @@ async def undrain_machine(
     if machine not in before.site.machine_by_address.values():
         return EntryChangeResult(0.0, (f"{machine} has no entry any more.",))
 
-    def rule(seen: EntryOverview) -> Sequence[PendingCondition]:
-        if progress.has_revision(seen, revision) and (other := progress.find_drain(seen, machine)):
+    def rule(overview: EntryOverview) -> Sequence[PendingCondition]:
+        if progress.has_revision(overview, revision) and (other := progress.find_drain(overview, machine)):
             raise EntryRequestChanged(f"{other.by or 'somebody'} has drained {machine} again meanwhile")
-        return progress.list_undrain_waits(seen, machine, revision)
+        return progress.list_undrain_waits(overview, machine, revision)
 
     if within_s is None:
         within_s = USUAL_S + dns_change_time_s(before, machine_addresses(before, machine))
@@ -114,10 +114,10 @@ async def set_maintenance(
     revision = (await post_request(cluster, MAINTENANCE_PATH, {"on": on}))["revision"]
     wanted, other = ("on", "off") if on else ("off", "on")
 
-    def rule(seen: EntryOverview) -> Sequence[PendingCondition]:
-        if progress.has_revision(seen, revision) and (seen.wishes.maintenance is not None) != on:
+    def rule(overview: EntryOverview) -> Sequence[PendingCondition]:
+        if progress.has_revision(overview, revision) and (overview.wishes.maintenance is not None) != on:
             raise EntryRequestChanged(f"somebody has turned maintenance {other} meanwhile")
-        return progress.list_maintenance_waits(seen, revision, on=on)
+        return progress.list_maintenance_waits(overview, revision, on=on)
 
     waited = await wait_for_rule(cluster, before, rule, within_s, report)
     if waited.left:
@@ -132,30 +132,32 @@ class _DrainWaitRule:
     """The rule of one drain, with the memory of when its addresses were first seen out of DNS."""
 
     def __init__(self, request: MachineDrain, revision: int) -> None:
-        self._wish, self._revision = request, revision
+        self._request = request
+        self._revision = revision
         self._out_since_s: float | None = None
 
-    def __call__(self, seen: EntryOverview) -> Sequence[PendingCondition]:
-        machine, now_s = self._wish.machine, time.monotonic()
-        if machine not in seen.site.machine_by_address.values():
+    def __call__(self, overview: EntryOverview) -> Sequence[PendingCondition]:
+        machine = self._request.machine
+        now_s = time.monotonic()
+        if machine not in overview.site.machine_by_address.values():
             raise EntryRequestChanged(f"{machine} was removed from [entry] meanwhile")
-        if progress.has_revision(seen, self._revision):
-            stored = progress.find_drain(seen, machine)
+        if progress.has_revision(overview, self._revision):
+            stored = progress.find_drain(overview, machine)
             if stored is None:
                 raise EntryRequestChanged(f"somebody has undrained {machine} meanwhile: it gets requests")
-            if stored.app_only and not self._wish.app_only:
+            if stored.app_only and not self._request.app_only:
                 text = f"{stored.by or 'somebody'} has changed the drain of {machine} to --app-only"
                 raise EntryRequestChanged(text)
-        if not progress.is_out_of_dns(seen, machine):
+        if not progress.is_out_of_dns(overview, machine):
             self._out_since_s = None
         elif self._out_since_s is None:
             self._out_since_s = now_s
         out_s = 0.0 if self._out_since_s is None else now_s - self._out_since_s
-        return progress.list_drain_waits(seen, self._wish, self._revision, out_s)
+        return progress.list_drain_waits(overview, self._request, self._revision, out_s)
 
 
-def _refuse_unknown_machine(seen: EntryOverview, machine: str, verb: str) -> None:
-    names = [each.name for each in seen.site.machines]
+def _refuse_unknown_machine(overview: EntryOverview, machine: str, verb: str) -> None:
+    names = [listed.name for listed in overview.site.machines]
     if machine in names:
         return
     text = f"no entry runs on a machine {machine!r}; choose from: {', '.join(names)}"

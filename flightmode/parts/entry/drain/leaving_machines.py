@@ -68,7 +68,7 @@ async def _check_out_of_user_dns(
         report(Caution(f"Remove {' and '.join(going)} of {name} from your DNS records."))
         return
     if reasons:
-        listed = "".join(f"\n  {each}" for each in reasons)
+        listed = "".join(f"\n  {reason}" for reason in reasons)
         raise RequestRefused(
             f"{name} was not changed, because customers may still connect to it:{listed}\n"
             f"Point your domains only at {', '.join(staying)}, wait for the TTL, and type the "
@@ -86,17 +86,17 @@ async def find_domains_pointing_here(
     link: RemoteHost, domains: Sequence[str], going: Collection[str], staying: Collection[str]
 ) -> list[str]:
     """Ask the machine's resolver which domains may lead to it.  The user keeps these records."""
-    found = []
+    reasons = []
     for domain in domains:
         answer = await link.run(shlex.join(["getent", "ahosts", concrete_host_name(domain)]))
         resolved = {*answer.out.split()}
         named = resolved & {*going} - {*staying}
         if answer.status != 0:
-            found.append(f"{domain} could not be looked up")
+            reasons.append(f"{domain} could not be looked up")
         elif resolved.isdisjoint((*going, *staying)):
-            found.append(f"{domain} has no entry's address: a CDN in front may still use this one")
-        found += [f"{domain} still has {each}: remove that DNS record" for each in sorted(named)]
-    return found
+            reasons.append(f"{domain} has no entry's address: a CDN in front may still use this one")
+        reasons += [f"{domain} still has {address}: remove that DNS record" for address in sorted(named)]
+    return reasons
 
 
 def format_force_hint(cluster_dir: ClusterDir, host: DesiredHost) -> str:

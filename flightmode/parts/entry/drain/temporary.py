@@ -77,20 +77,21 @@ async def drain_for_operation(cluster_dir: ClusterDir, machine: str, again: str,
 
 async def drain_and_wait(cluster: ClusterClient, record: Path, machine: str, again: str, report: Report) -> None:
     """Drain the machine and wait until it is quiet, unless no customer would gain from that."""
-    seen = await fetch_overview(cluster)
-    request, earlier = progress.find_drain(seen, machine), _read_prior_state(record)
-    is_up = is_app_up(machine, classify_entries(seen).living)
-    if machine not in seen.site.machine_by_address.values():
+    overview = await fetch_overview(cluster)
+    request = progress.find_drain(overview, machine)
+    earlier = _read_prior_state(record)
+    is_up = is_app_up(machine, classify_entries(overview).living)
+    if machine not in overview.site.machine_by_address.values():
         # flightmode.toml names its entry, but `provision` has not installed it yet.
         return
-    if not _can_others_serve(seen, machine):
-        if request is None and seen.wishes.maintenance is None and is_up is not False:
+    if not _can_others_serve(overview, machine):
+        if request is None and overview.wishes.maintenance is None and is_up is not False:
             raise _last_machine_error(machine, again)
         report(f"{machine}: no application serves customers now, so a drain would not help them")
         return
     if request is None or request.app_only:
         was_up = is_up is not False or (earlier is not None and earlier.was_up)
-        write_record(record, json.dumps(asdict(PriorDrainState(seen.wall_s, was_up, request is not None))))
+        write_record(record, json.dumps(asdict(PriorDrainState(overview.wall_s, was_up, request is not None))))
     report(f"{machine}: draining, so that customers use the other machines")
     try:
         notes = (await drain_machine(cluster, machine, report=report)).notes
@@ -98,19 +99,19 @@ async def drain_and_wait(cluster: ClusterClient, record: Path, machine: str, aga
         await asyncio.to_thread(record.unlink, missing_ok=True)
         raise _last_machine_error(machine, again) from refusal
     except EntryUnfinished:
-        seen = await fetch_overview(cluster)
-        left = progress.list_drain_waits(seen, MachineDrain(machine), seen.wishes_revision)
-        if any(each.topic not in _MAY_NEVER_END for each in left):
+        overview = await fetch_overview(cluster)
+        left = progress.list_drain_waits(overview, MachineDrain(machine), overview.wishes_revision)
+        if any(wait.topic not in _MAY_NEVER_END for wait in left):
             raise
-        notes = tuple(f"Continuing, although {each.text}." for each in left)
+        notes = tuple(f"Continuing, although {wait.text}." for wait in left)
     for note in notes:
         report(Caution(note))
 
 
-def _can_others_serve(seen: EntryOverview, machine: str) -> bool:
+def _can_others_serve(overview: EntryOverview, machine: str) -> bool:
     """Whether the nodes would accept a new drain of this machine."""
     try:
-        wishes.add_drain(wishes.remove_drain(seen.wishes, machine, seen.site), MachineDrain(machine), seen)
+        wishes.add_drain(wishes.remove_drain(overview.wishes, machine, overview.site), MachineDrain(machine), overview)
     except DrainRefused:
         return False
     return True
@@ -129,11 +130,13 @@ async def restore_prior_state(
     cluster: ClusterClient, record: Path, machine: str, again: str, wait_s: float, report: Report
 ) -> None:
     """Restore the user's wish, and wait until the machine serves as it did before."""
-    seen, before = await fetch_overview(cluster), _read_prior_state(record)
-    request, revision = progress.find_drain(seen, machine), seen.wishes_revision
+    overview = await fetch_overview(cluster)
+    before = _read_prior_state(record)
+    request = progress.find_drain(overview, machine)
+    revision = overview.wishes_revision
     if before is None or (request is not None and not before.is_own_drain(request)):
         return
-    has_entry = machine in seen.site.machine_by_address.values()
+    has_entry = machine in overview.site.machine_by_address.values()
     if request is not None and before.was_app_only and has_entry:
         await post_request(cluster, DRAIN_PATH, {"machine": machine, "app_only": True})
         report(f"{machine}: its application stays drained, as you had it")
@@ -143,12 +146,12 @@ async def restore_prior_state(
     if not has_entry:
         return
 
-    def rule(now: EntryOverview) -> Sequence[PendingCondition]:
-        waits = progress.list_undrain_waits(now, machine, revision)
-        return [each for each in waits if before.was_up or each.topic != "application"]
+    def rule(latest: EntryOverview) -> Sequence[PendingCondition]:
+        waits = progress.list_undrain_waits(latest, machine, revision)
+        return [wait for wait in waits if before.was_up or wait.topic != "application"]
 
-    within_s = wait_s + dns_change_time_s(seen, machine_addresses(seen, machine))
-    waited = await wait_for_rule(cluster, seen, rule, within_s, report)
+    within_s = wait_s + dns_change_time_s(overview, machine_addresses(overview, machine))
+    waited = await wait_for_rule(cluster, overview, rule, within_s, report)
     if waited.left:
         raise EntryUnfinished(
             f"{machine} does not serve customers again after {within_s:g} s:{waited.pending_text}\n"

@@ -48,7 +48,8 @@ class HookProgram:
             raise HookFailed(f"{self.own} is missing, or is not executable")
 
     async def _run(self, verb: str, *machine: str) -> None:
-        floating, secret = self.floating, self._read_secret()
+        floating = self.floating
+        secret = self._read_secret()
         argv = [*self._build_command(), verb, floating.address, *machine]
         environment = os.environ | {
             "FLIGHTMODE_WITHIN_S": f"{floating.within_s:g}",
@@ -63,8 +64,8 @@ class HookProgram:
         except OSError as failure:
             raise HookFailed(f"{argv[0]} can't be run: {failure.strerror}") from None
         if ended.status != 0:
-            said = _redacted_last_line(ended.complaint.strip() or ended.output.strip(), secret)
-            raise HookFailed(said or f"the hook ended with status {ended.status}, and no message")
+            message = _redacted_last_line(ended.complaint.strip() or ended.output.strip(), secret)
+            raise HookFailed(message or f"the hook ended with status {ended.status}, and no message")
 
     def _build_command(self) -> list[str]:
         if self.floating.hook in CLOUDS:
@@ -87,6 +88,6 @@ class HookProgram:
 def _redacted_last_line(text: str, secret: str) -> str:
     """Return the last line without the secret's words, because it goes into alerts and logs."""
     words = secret.translate(str.maketrans("=\"':,", "     ")).split()
-    for each in sorted((secret, *(w for w in words if len(w) >= 8)), key=len, reverse=True):
-        text = text.replace(each, "***") if each else text
+    for hidden in sorted((secret, *(word for word in words if len(word) >= 8)), key=len, reverse=True):
+        text = text.replace(hidden, "***") if hidden else text
     return escape_unprintable(text.rpartition("\n")[2].strip())[:_MOST_CHARACTERS]

@@ -32,7 +32,9 @@ class AnycastAnnouncer:
 
     def __init__(self, hook: AddressHook, now_s: Callable[[], float], wake: Callable[[], None]) -> None:
         """`wake` is called when there is news for the report."""
-        self._hook, self._now_s, self._wake = hook, now_s, wake
+        self._hook = hook
+        self._now_s = now_s
+        self._wake = wake
         self._gone_s: float | None = None
         self._verb: Verb | None = None
         self._called_s = -math.inf
@@ -46,8 +48,9 @@ class AnycastAnnouncer:
         if verb is not None and is_due and (self.call is None or self.call.done()):
             if verb != self._verb:
                 self._outcome = None, self._outcome[1]
-            self._verb, self._called_s = verb, self._now_s()
-            machine = next(each for each in site.machines if each.name == report.machine)
+            self._verb = verb
+            self._called_s = self._now_s()
+            machine = next(listed for listed in site.machines if listed.name == report.machine)
             self.call = start_reported_task(self._call_hook(verb, machine))
         return replace(report, announces=self._outcome[0], hook_problem=self._outcome[1])
 
@@ -61,7 +64,8 @@ class AnycastAnnouncer:
             return "announce" if announces else "withdraw"
         if self._gone_s is None:
             # Its unit may have withdrawn the route, so announce again as soon as it is back.
-            self._gone_s, self._verb = self._now_s(), None
+            self._gone_s = self._now_s()
+            self._verb = None
         return "withdraw" if self._now_s() - self._gone_s >= site.floating.after_s else None
 
     async def _call_hook(self, verb: Verb, machine: EntryMachine) -> None:

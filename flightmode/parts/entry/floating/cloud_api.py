@@ -30,12 +30,13 @@ class CloudApi:
     """A JSON API with a bearer token.  It follows no redirect, which would leak the token."""
 
     def __init__(self, url: str, token: str, within_s: float) -> None:
-        self._url, self._token = urlsplit(url), token
+        self._url = urlsplit(url)
+        self._token = token
         self._ends_s = time.monotonic() + within_s
         self._pause_s = 0.25
 
     def request_json(self, path: str, body: object = None) -> Any:
-        """GET the path, or POST the body to it.  Raises NotYet, Refused."""
+        """GET the path, or POST the body to it.  Raises RetryableCloudError, FatalCloudError."""
         is_tls = self._url.scheme == "https"
         kind = http.client.HTTPSConnection if is_tls else http.client.HTTPConnection
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
@@ -45,7 +46,8 @@ class CloudApi:
             with closing(kind(self._url.netloc, timeout=timeout_s)) as connection:
                 connection.request(method, self._url.path.rstrip("/") + path, sent, headers)
                 reply = connection.getresponse()
-                status, data = reply.status, json.load(reply)
+                status = reply.status
+                data = json.load(reply)
         except (OSError, http.client.HTTPException, ValueError) as failure:
             raise RetryableCloudError(f"its API gave no usable answer: {failure}") from None
         if status < 300:
@@ -60,7 +62,8 @@ class CloudApi:
 
     def list_all_pages(self, name: str) -> Iterator[Any]:
         """Yield the items of all pages."""
-        page, has_more = 0, True
+        page = 0
+        has_more = True
         while has_more:
             page += 1
             data = self.request_json(f"/{name}?per_page=50&page={page}")
@@ -69,7 +72,7 @@ class CloudApi:
             has_more = bool(of_hetzner or data.get("links", {}).get("pages", {}).get("next"))
 
     def back_off(self, why: str) -> None:
-        """Wait longer each time, to stay below the rate limit.  Raises Refused at the deadline."""
+        """Wait longer each time, to stay below the rate limit.  Raises FatalCloudError at the deadline."""
         if time.monotonic() + self._pause_s > self._ends_s:
             raise FatalCloudError(why)
         time.sleep(self._pause_s)

@@ -17,12 +17,14 @@ def assign_address(api: CloudApi, address: str, own: Sequence[str]) -> None:
     It watches the address and not the action, which the API can't find for some addresses.
     """
     path = f"/reserved_ips/{address}"
-    found = api.request_json(path)["reserved_ip"]
-    if found["locked"]:
+    reserved_ip = api.request_json(path)["reserved_ip"]
+    if reserved_ip["locked"]:
         raise RetryableCloudError(f"{address} is locked by an action that is still running")
-    if found["droplet"] and _droplet_has_address(found["droplet"], own):
+    if reserved_ip["droplet"] and _droplet_has_address(reserved_ip["droplet"], own):
         return
-    droplet = next((each["id"] for each in api.list_all_pages("droplets") if _droplet_has_address(each, own)), None)
+    droplet = next(
+        (candidate["id"] for candidate in api.list_all_pages("droplets") if _droplet_has_address(candidate, own)), None
+    )
     if droplet is None:
         raise FatalCloudError(f"the token's team has no Droplet with the address {own[0]}")
     try:
@@ -40,8 +42,8 @@ def check_address_access(api: CloudApi, address: str, _: Sequence[str]) -> None:
 
 
 def _droplet_has_address(droplet: Any, addresses: Sequence[str]) -> bool:
-    networks = (each for kind in droplet["networks"].values() for each in kind)
-    return any(str(ip_address(each["ip_address"])) in addresses for each in networks)
+    networks = (network for kind in droplet["networks"].values() for network in kind)
+    return any(str(ip_address(network["ip_address"])) in addresses for network in networks)
 
 
 if __name__ == "__main__":

@@ -26,22 +26,28 @@ _log = structlog.get_logger("steward.floating")
 NAME: Final = "floating"
 _LASTS_S: Final = 10.0
 _CALL_WITHIN_S: Final = 5.0
-"""The hook is only called this soon after the look at etcd that the call rests on."""
+"""The hook is only called this soon after the read from etcd on which the call is based."""
 _GIVE_UP_S: Final = 30.0
 _REST_S: Final = 3 * _LASTS_S
 
 
 class FloatingAddressDuty:
-    """Carries out the decisions of `parts/entry/floating/rules/holder.py`."""
+    """Carries out the decisions of `rules/holder.py`."""
 
     def __init__(
         self, me: str, site: EntrySite, hook: AddressHook, shared: EntryStateCache, clocks: StewardClocks
     ) -> None:
         assert site.floating is not None
-        self._me, self._site, self._floating = me, site, site.floating
-        self._hook, self._shared, self._clocks = hook, shared, clocks
+        self._me = me
+        self._site = site
+        self._floating = site.floating
+        self._hook = hook
+        self._shared = shared
+        self._clocks = clocks
         self._revision = -1
-        self._called_s = self._changed_s = self._rests_until_s = -math.inf
+        self._called_s = -math.inf
+        self._changed_s = -math.inf
+        self._rests_until_s = -math.inf
 
     def duty(self, urgent: Callable[[float], bool]) -> Duty:
         return Duty(NAME, DutyPlacement.ANYWHERE, 4.0, self.work, _LASTS_S, self.can_hold_duty, urgent=urgent)
@@ -52,14 +58,15 @@ class FloatingAddressDuty:
 
     async def work(self, _: DutyContext) -> None:
         """Call the hook if the address must move, or if a call is due again."""
-        seen = await self._shared.read()
-        address, after_s = self._floating.address, self._floating.after_s
-        stored = seen.state.floating
+        snapshot = await self._shared.read()
+        address = self._floating.address
+        after_s = self._floating.after_s
+        stored = snapshot.state.floating
         record = stored.value
         if record.address != address:
             record = FloatingRecord(address)
-        health = holder.health_by_machine(self._site, seen.probes)
-        move = holder.choose_next_holder(health, seen.state.wishes.value, record.wanted, after_s)
+        health = holder.health_by_machine(self._site, snapshot.probes)
+        move = holder.choose_next_holder(health, snapshot.state.wishes.value, record.wanted, after_s)
         if move is not None:
             wanted, why = move
             wall_s = self._clocks.wall_s()
@@ -67,20 +74,21 @@ class FloatingAddressDuty:
             _log.info("moving the floating address", address=address, to=wanted, why=why)
         if move is not None or stored.revision != self._revision:
             # Another node may have written, and its call may still be under way.
-            self._called_s, self._changed_s = -math.inf, self._clocks.now_s()
+            self._called_s = -math.inf
+            self._changed_s = self._clocks.now_s()
         if record.wanted not in health:
             return
-        is_unanswered = bool(holder.explain_dead_address(self._site, seen.probes, record.wanted, after_s))
+        is_unanswered = bool(holder.explain_dead_address(self._site, snapshot.probes, record.wanted, after_s))
         steady_s = self._called_s - self._changed_s
         pause_s = holder.hook_interval_s(record, steady_s, is_unanswered=is_unanswered)
         if self._clocks.now_s() - self._called_s >= pause_s:
             stored = await self._save_record(stored, replace(record, node=self._me))
-            if self._clocks.now_s() - seen.asked_s <= _CALL_WITHIN_S:
+            if self._clocks.now_s() - snapshot.asked_s <= _CALL_WITHIN_S:
                 await self._save_record(stored, await self._call_hook(stored.value))
 
     async def _call_hook(self, record: FloatingRecord) -> FloatingRecord:
         """Call the hook, and return the record with its outcome."""
-        machine = next(each for each in self._site.machines if each.name == record.wanted)
+        machine = next(listed for listed in self._site.machines if listed.name == record.wanted)
         try:
             await self._hook("assign", machine)
         except HookFailed as failure:

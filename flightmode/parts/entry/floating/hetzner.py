@@ -11,7 +11,9 @@ from flightmode.signals import reset_signals
 def assign_address(api: CloudApi, address: str, own: Sequence[str]) -> None:
     """Assign the address to the server that has one of the addresses `own`."""
     servers = {
-        each["id"] for each in api.list_all_pages("servers") if _contains_any_address(_server_networks(each), own)
+        candidate["id"]
+        for candidate in api.list_all_pages("servers")
+        if _contains_any_address(_server_networks(candidate), own)
     }
     if not servers:
         raise FatalCloudError(f"the token's project has no server with the address {own[0]}")
@@ -20,12 +22,12 @@ def assign_address(api: CloudApi, address: str, own: Sequence[str]) -> None:
         text = "put the public address into [entry.addresses]"
         raise FatalCloudError(f"several servers have the address {' or '.join(own)}: {text}")
     (server,) = servers
-    found = _find_address(api, address)
-    if found["blocked"]:
+    floating_ip = _find_address(api, address)
+    if floating_ip["blocked"]:
         raise FatalCloudError(f"{address} is blocked: ask Hetzner's support")
-    if found["server"] == server:
+    if floating_ip["server"] == server:
         return
-    path = f"/floating_ips/{found['id']}"
+    path = f"/floating_ips/{floating_ip['id']}"
     try:
         _run_action(api, f"{path}/actions/assign", {"server": server})
     except FatalCloudError as refusal:
@@ -44,10 +46,17 @@ def check_address_access(api: CloudApi, address: str, _: Sequence[str]) -> None:
 
 
 def _find_address(api: CloudApi, address: str) -> Any:
-    found = next((e for e in api.list_all_pages("floating_ips") if _contains_any_address([e["ip"]], [address])), None)
-    if found is None:
+    floating_ip = next(
+        (
+            candidate
+            for candidate in api.list_all_pages("floating_ips")
+            if _contains_any_address([candidate["ip"]], [address])
+        ),
+        None,
+    )
+    if floating_ip is None:
         raise FatalCloudError(f"the token's project has no Floating IP {address}")
-    return found
+    return floating_ip
 
 
 def _run_action(api: CloudApi, path: str, body: object) -> None:
@@ -62,12 +71,14 @@ def _run_action(api: CloudApi, path: str, body: object) -> None:
 
 def _server_networks(server: Any) -> list[str]:
     public = (server["public_net"].get(kind) for kind in ("ipv4", "ipv6"))
-    return [each["ip"] for each in (*public, *server.get("private_net", ())) if each]
+    return [network["ip"] for network in (*public, *server.get("private_net", ())) if network]
 
 
 def _contains_any_address(networks: Iterable[str], addresses: Sequence[str]) -> bool:
     """For IPv6, Hetzner lists a whole /64."""
-    return any(ip_address(a) in ip_network(n, strict=False) for n in networks for a in addresses)
+    return any(
+        ip_address(address) in ip_network(network, strict=False) for network in networks for address in addresses
+    )
 
 
 if __name__ == "__main__":

@@ -22,7 +22,8 @@ def read_hook_files(config: Config, home: Path, *, of_entry: bool) -> dict[str, 
 
     Raises EntryFileWrong, FileUnsafe.
     """
-    floating, secret = floating_address_of(config), home / "secrets" / SECRET
+    floating = floating_address_of(config)
+    secret = home / "secrets" / SECRET
     if floating is None or floating.is_anycast != of_entry:
         return {}
     files = {OWN_HOOK: _read_hook_program(home / OWN_HOOK)} if floating.hook == "own" else {}

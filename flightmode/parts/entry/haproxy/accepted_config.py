@@ -22,9 +22,11 @@ class EntryStateDir:
     """The state directory.  Its methods raise OSError."""
 
     def __init__(self, path: Path, program: str = PROGRAM) -> None:
-        self._path, self._program = path, program
+        self._path = path
+        self._program = program
         self.config: Final = path / "haproxy.cfg"
-        self._plan, self._problem = path / "plan.json", path / "problem"
+        self._plan = path / "plan.json"
+        self._problem = path / "problem"
 
     @asynccontextmanager
     async def hold_lock(self) -> AsyncIterator[None]:
@@ -78,7 +80,7 @@ class EntryStateDir:
             write_private(self._plan, codec.dump(plan))
 
     async def validate_config(self) -> None:
-        """Have HAProxy judge haproxy.cfg as it is.  Raises HaproxyRefuses."""
+        """Validate haproxy.cfg as it is.  Raises HaproxyRefuses."""
         await validate_config(self.config, self._program)
 
     def prune_old_files(self, plan: HaproxyPlan) -> None:

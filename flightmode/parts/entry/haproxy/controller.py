@@ -64,7 +64,9 @@ class EntryController:
         wall_s: Callable[[], float],
     ) -> None:
         self.observers: list[Observer] = []
-        self._settings, self._state, self._now_s = settings, state, now_s
+        self._settings = settings
+        self._state = state
+        self._now_s = now_s
         self._planner = HaproxyPlanner(directory, state, now_s, wall_s)
         self._master = HaproxyMaster(Path(settings.run_dir))
         self.heavy_limit = HeavyLimitKeeper(self._master, lambda: self._settings.site)
@@ -72,9 +74,11 @@ class EntryController:
         self._nodes = EntryReportSender(directory / "tls", self.accept_orders)
         self._woken = asyncio.Event()
         self._orders: EntryOrders | None = None
-        self._heard: OrdersRevision | None = None
-        self._news_s, self._awaited_s = now_s(), -math.inf
-        self._counts, self._process = stats.RequestCounts(), secrets.token_hex(4)
+        self._orders_revision: OrdersRevision | None = None
+        self._news_s = now_s()
+        self._awaited_s = -math.inf
+        self._counts = stats.RequestCounts()
+        self._process = secrets.token_hex(4)
         self._answers = AnswerHistory(self._process)
         self._failed_reload = "", -math.inf, ""
         """The plan's stamp, the time and the reason."""
@@ -85,7 +89,8 @@ class EntryController:
         try:
             while True:
                 self._woken.clear()
-                began_s, every_s = self._now_s(), REPORT_EVERY_S
+                began_s = self._now_s()
+                every_s = REPORT_EVERY_S
                 try:
                     report = await self.reconcile_once()
                     self._nodes.post_to_nodes(self._settings.nodes, report, self._settings.witnesses)
@@ -114,12 +119,13 @@ class EntryController:
             if not is_still_awaited(now_s - self._awaited_s):
                 self.wake()
             self._awaited_s = now_s
-        if self._heard is not None and not self._heard.should_accept(orders, now_s):
+        if self._orders_revision is not None and not self._orders_revision.should_accept(orders, now_s):
             return
         if have_orders_changed(self._orders, orders):
             self._news_s = now_s
             self.wake()
-        self._orders, self._heard = orders, OrdersRevision(orders.revision, now_s)
+        self._orders = orders
+        self._orders_revision = OrdersRevision(orders.revision, now_s)
 
     async def reconcile_once(self) -> EntryReport:
         """Do what is due, and return the report."""
@@ -129,7 +135,7 @@ class EntryController:
             if plan is not None:
                 self._settings = plan.setup.settings
                 # A node that lags must not undo a drain from before this process.
-                self._heard = self._heard or OrdersRevision(plan.wishes_revision, self._now_s())
+                self._orders_revision = self._orders_revision or OrdersRevision(plan.wishes_revision, self._now_s())
             # A drain is followed even if it can't be stored.  It is not confirmed then.
             requests = orders.wishes if orders else plan.wishes if plan else None
             try:
@@ -212,7 +218,8 @@ class EntryController:
         return self._answers.add_look(tables, self._now_s())
 
     def _build_report(self, workers: HaproxyWorkers) -> EntryReport:
-        self._counts = counts = stats.update_request_counts(self._counts, workers, self._now_s())
+        counts = stats.update_request_counts(self._counts, workers, self._now_s())
+        self._counts = counts
         return replace(
             self._last,
             is_running=True,
@@ -220,8 +227,8 @@ class EntryController:
             apps=stats.read_app_states(self._settings, workers, self._last.apps),
             under_way=stats.count_active_requests(workers, CUSTOMERS, BODIES),
             window_s=counts.window_s,
-            requests=sum(each.requests for each in counts.intervals),
-            failed=sum(each.failed for each in counts.intervals),
+            requests=sum(interval.requests for interval in counts.intervals),
+            failed=sum(interval.failed for interval in counts.intervals),
             refused=sum(interval.refused for interval in counts.intervals),
             queued_s=sum(interval.queued_s for interval in counts.intervals),
             served_ordinary=max(0, sum(interval.served_ordinary for interval in counts.intervals)),

@@ -17,7 +17,7 @@ from flightmode.process.background_tasks import start_reported_task
 _log = structlog.get_logger("entry.drill")
 
 LOOKS_EVERY_S: Final = 600.0
-"""Each look starts a process, so it is rare."""
+"""Each check for obstacles starts a process, so it is rare."""
 LOOKS_AGAIN_S: Final = 30.0
 """After an obstacle, which may have ended since."""
 
@@ -26,11 +26,15 @@ class DrillFaultRelay:
     """Talks to the runner in the background, one request at a time."""
 
     def __init__(self, faults: FaultInjector, now_s: Callable[[], float], wake: Callable[[], None]) -> None:
-        self._faults, self._now_s, self._wake = faults, now_s, wake
+        self._faults = faults
+        self._now_s = now_s
+        self._wake = wake
         self._task: asyncio.Task[None] | None = None
         self._obstacle = "its fault runner has not answered yet"
         self._looked_s = -math.inf
-        self._tried = self._made = self._ended = ""
+        self._tried = ""
+        self._made = ""
+        self._ended = ""
 
     def relay_and_report(self, report: EntryReport, orders: EntryOrders | None) -> EntryReport:
         """Start what is due, and add the outcome so far to the report."""
@@ -70,5 +74,6 @@ class DrillFaultRelay:
             _log.warning("a drill's fault ends only at its time", why=failure.message)
 
     def _set_obstacle(self, obstacle: str) -> None:
-        self._obstacle, self._looked_s = obstacle, self._now_s()
+        self._obstacle = obstacle
+        self._looked_s = self._now_s()
         self._wake()

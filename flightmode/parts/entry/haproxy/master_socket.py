@@ -45,7 +45,8 @@ class HaproxyMaster:
     async def read_worker_stats(self) -> HaproxyWorkers:
         """Return the statistics of all workers."""
         loop = asyncio.get_running_loop()
-        ends_s, looks = loop.time() + _RETURNS_WITHIN_S, 0
+        ends_s = loop.time() + _RETURNS_WITHIN_S
+        looks = 0
         while True:
             looks += 1
             try:
@@ -87,19 +88,20 @@ class HaproxyMaster:
 
     async def reload(self) -> None:
         """Reload, and wait for the new worker.  Raises HaproxyRefuses if none starts."""
-        before, loop = await self._list_processes(), asyncio.get_running_loop()
+        before = await self._list_processes()
+        loop = asyncio.get_running_loop()
         asked_s = None
         async for _ in Poll(_RELOADS_WITHIN_S, _PAUSE_S, late_try=False, now_s=loop.time):
             # The master closes its connections while it reloads.
             with suppress(HaproxySilent):
-                now = await self._list_processes()
-                if now.current != before.current:
+                processes = await self._list_processes()
+                if processes.current != before.current:
                     return
-                if now.failures > before.failures:
+                if processes.failures > before.failures:
                     raise HaproxyRefuses("HAProxy could not start with its new configuration")
                 # A master ignores the request if it is still busy with the previous reload.
                 is_due = asked_s is None or loop.time() - asked_s > _ASKS_AGAIN_S
-                if is_due and now.reloads == before.reloads:
+                if is_due and processes.reloads == before.reloads:
                     asked_s = loop.time()
                     await self._send_command("reload")
         raise HaproxySilent(f"HAProxy has no new worker {_RELOADS_WITHIN_S:g} s after a reload")
@@ -115,8 +117,8 @@ class HaproxyMaster:
         current, *old = await asyncio.gather(*map(self._query_worker_stats, pids))
         if current is None:
             raise HaproxySilent("HAProxy's worker does not answer")
-        heard = tuple(each for each in old if each is not None)
-        return HaproxyWorkers(current, heard, len(old) - len(heard))
+        answering = tuple(worker for worker in old if worker is not None)
+        return HaproxyWorkers(current, answering, len(old) - len(answering))
 
     async def _query_worker_stats(self, pid: int) -> HaproxyWorker | None:
         try:
@@ -148,7 +150,8 @@ class HaproxyMaster:
 def parse_processes(answer: str) -> HaproxyProcesses:
     """Parse the answer to `show proc`.  Raises HaproxySilent if there is no current worker."""
     newer, _, older = answer.partition("# old workers")
-    master, current = _MASTER.search(newer), _WORKER.search(newer)
+    master = _MASTER.search(newer)
+    current = _WORKER.search(newer)
     if master is None or current is None:
         raise HaproxySilent("HAProxy has no worker that takes connections")
     old = tuple(map(int, _WORKER.findall(older)))
@@ -160,20 +163,20 @@ def parse_stats(answer: str) -> dict[str, HaproxyStatsRow]:
     if not (answer.startswith("# pxname,") and answer.endswith("\n\n")):
         raise HaproxySilent("HAProxy's statistics are incomplete")
     rows = {}
-    for each in csv.DictReader(answer[2:].splitlines()):
-        name = f"{each['pxname']}/{each['svname']}".removesuffix("/BACKEND")
-        responses = [int(each[f"hrsp_{hundred}xx"] or 0) for hundred in range(1, 6)]
+    for columns in csv.DictReader(answer[2:].splitlines()):
+        name = f"{columns['pxname']}/{columns['svname']}".removesuffix("/BACKEND")
+        responses = [int(columns[f"hrsp_{hundred}xx"] or 0) for hundred in range(1, 6)]
         rows[name] = HaproxyStatsRow(
-            status=each["status"],
-            weight=int(each["uweight"] or 0),
-            under_way=int(each["scur"] or 0),
+            status=columns["status"],
+            weight=int(columns["uweight"] or 0),
+            under_way=int(columns["scur"] or 0),
             answered=sum(responses),
             failed=responses[-1],
             # A star marks a check that is under way.
-            check=each["check_status"].removeprefix("* "),
-            check_status=each["check_code"],
-            queued=int(each["qcur"] or 0),
-            unconnected=int(each["econ"] or 0),
-            limit=int(each["slim"] or 0),
+            check=columns["check_status"].removeprefix("* "),
+            check_status=columns["check_code"],
+            queued=int(columns["qcur"] or 0),
+            unconnected=int(columns["econ"] or 0),
+            limit=int(columns["slim"] or 0),
         )
     return rows

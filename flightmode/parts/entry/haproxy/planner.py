@@ -1,6 +1,6 @@
 """Brings the stored plan up to date with the shipped files and the orders.
 
-Each kind of change is judged alone.  So a refused certificate holds up neither new settings nor a
+Each kind of change is validated separately.  So a refused certificate holds up neither new settings nor a
 drain, and HAProxy always has a configuration that it has accepted.
 """
 
@@ -26,7 +26,7 @@ from flightmode.pki.authority import CertificateAuthority
 PLACEHOLDER: Final = "placeholder"
 SITE: Final = "site"
 """The kinds of a plan's certificate: its file's name begins with one of them."""
-_JUDGES_AGAIN_S: Final = 60.0
+_VALIDATES_AGAIN_S: Final = 60.0
 
 
 class HaproxyPlanner:
@@ -35,8 +35,10 @@ class HaproxyPlanner:
     def __init__(
         self, directory: Path, state: EntryStateDir, now_s: Callable[[], float], wall_s: Callable[[], float]
     ) -> None:
-        self._directory, self._state = directory, state
-        self._now_s, self._wall_s = now_s, wall_s
+        self._directory = directory
+        self._state = state
+        self._now_s = now_s
+        self._wall_s = wall_s
         self._refused: dict[HaproxyPlan, tuple[float, str]] = {}
 
     async def update_plan(self, orders: EntryOrders | None) -> tuple[HaproxyPlan | None, list[str]]:
@@ -65,7 +67,8 @@ class HaproxyPlanner:
 
     async def _apply_settings(self, before: HaproxyPlan | None) -> HaproxyPlan:
         shipped = read_provisioned_files(self._directory)
-        settings, files = shipped.setup.settings, dict(shipped.files)
+        settings = shipped.setup.settings
+        files = dict(shipped.files)
         if before is None:
             plan = HaproxyPlan(shipped.setup, "")
         else:
@@ -91,10 +94,12 @@ class HaproxyPlanner:
     async def _apply_certificate(self, before: HaproxyPlan, orders: EntryOrders | None) -> HaproxyPlan:
         site = before.setup.settings.site
         if site.has_own_certificate:
-            pem, domains = read_certificate(self._directory), site.domains
+            pem = read_certificate(self._directory)
+            domains = site.domains
         elif orders is not None and orders.pem:
             # After a domain is added, the previous certificate still serves the others.
-            pem, domains = orders.pem.encode(), ()
+            pem = orders.pem.encode()
+            domains = ()
         else:
             return before
         plan = replace(before, certificate=hashed_file_name(SITE, pem))
@@ -106,9 +111,11 @@ class HaproxyPlanner:
         )
 
     async def _validate_and_store(self, plan: HaproxyPlan, files: Callable[[], Mapping[str, bytes]]) -> HaproxyPlan:
-        """Store the plan.  One that was refused is judged again only once a minute."""
+        """Store the plan.  One that was refused is validated again only once a minute."""
         now_s = self._now_s()
-        self._refused = {p: r for p, r in self._refused.items() if now_s - r[0] < _JUDGES_AGAIN_S}
+        self._refused = {
+            refused: refusal for refused, refusal in self._refused.items() if now_s - refusal[0] < _VALIDATES_AGAIN_S
+        }
         if plan in self._refused:
             raise HaproxyRefuses(self._refused[plan][1])
         try:

@@ -48,7 +48,8 @@ def read_settings(directory: Path) -> EntrySettings:
 
 def read_provisioned_files(directory: Path) -> ProvisionedEntryFiles:
     """Read everything but the site's certificate.  Raises EntryFilesUnusable."""
-    settings, tls = read_settings(directory), directory / "tls"
+    settings = read_settings(directory)
+    tls = directory / "tls"
     page = _read_text_file(directory / PAGE) if (directory / PAGE).exists() else b""
     if len(page) > PAGE_BYTES:
         raise EntryFilesUnusable(f"{directory / PAGE} has {len(page):,} bytes; the limit is {PAGE_BYTES:,}")

@@ -28,10 +28,11 @@ class EntryReportSender:
     """Talks to each node by itself, so that a silent one delays no other."""
 
     def __init__(self, tls_dir: Path, take: Callable[[EntryOrders], None]) -> None:
-        self._tls, self._take = ReloadingClientTls(tls_dir, "client"), take
+        self._tls = ReloadingClientTls(tls_dir, "client")
+        self._take = take
         self._links: dict[str, HttpsConnection] = {}
         self._posts: dict[str, asyncio.Task[None]] = {}
-        self._whys: dict[str, str] = {}
+        self._problems: dict[str, str] = {}
 
     def post_to_nodes(self, urls: Sequence[str], report: EntryReport, witnesses: Sequence[str] = ()) -> None:
         """Start to send the report to each node that is not busy with the previous one.
@@ -45,20 +46,22 @@ class EntryReportSender:
 
     async def close(self) -> None:
         """End the posts under way, and close the connections."""
-        for each in self._posts.values():
-            each.cancel()
+        for post in self._posts.values():
+            post.cancel()
         await asyncio.gather(*self._posts.values(), return_exceptions=True)
         for link in self._links.values():
             link.close()
 
     def _link_to(self, url: str) -> HttpsConnection:
         """Return the node's connection.  A renewed certificate gets a new one."""
-        tls, link = self._tls.current_context(), self._links.get(url)
+        tls = self._tls.current_context()
+        link = self._links.get(url)
         if link is None or link.tls is not tls:
             if link is not None:
                 link.close()
             address = urlsplit(url)
-            link = self._links[url] = HttpsConnection(address.hostname or "", address.port or 443, tls)
+            link = HttpsConnection(address.hostname or "", address.port or 443, tls)
+            self._links[url] = link
         return link
 
     async def _send_report(self, url: str, body: bytes) -> tuple[str, bytes]:
@@ -81,8 +84,8 @@ class EntryReportSender:
         except RecordUnreadable, ValueError:
             # The error may quote the answer, which may hold a private key.
             why = "its answer can't be read"
-        if why != self._whys.get(url, ""):
-            self._whys[url] = why
+        if why != self._problems.get(url, ""):
+            self._problems[url] = why
             if why:
                 _log.warning("a node does not take this entry's reports", node=url, why=why)
             else:

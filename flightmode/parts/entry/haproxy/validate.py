@@ -1,4 +1,4 @@
-"""Has HAProxy judge a configuration."""
+"""Validates a configuration with `haproxy -c`."""
 
 import re
 from pathlib import Path

@@ -11,7 +11,8 @@ from flightmode.shell_template import sh
 
 def _list_next_steps(rollout: Rollout) -> list[str]:
     """Say what the user must do before customers are served through the entries that have just started."""
-    cluster_dir, entry = rollout.cluster_dir, rollout.cluster_dir.config.entry
+    cluster_dir = rollout.cluster_dir
+    entry = rollout.cluster_dir.config.entry
     names = " and ".join(plan.name for _, plan in rollout.planned if plan.find_start(HAPROXY) is not None)
     if not names:
         return []

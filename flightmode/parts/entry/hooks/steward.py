@@ -46,19 +46,22 @@ _log = structlog.get_logger("daemon")
 
 def build_entry_duties(config: Config, site: EntrySite, node: str, store: Store) -> tuple[Duty, ...]:
     """Build the duties that this site needs.  The witness only probes."""
-    secrets_dir, clock = locations_of(config, node).secrets_dir, SystemClock()
+    secrets_dir = locations_of(config, node).secrets_dir
+    clock = SystemClock()
     clocks = StewardClocks(clock.now_s, clock.wall_s)
     shared = EntryStateCache(EntryRecords(store, config.cluster.name), clocks)
     probe = HttpsProbe(site, partial(_load_custom_ca_roots, secrets_dir))
     prober = EntryProbeDuty(node, site, site.probed_addresses, probe, shared, clocks)
-    duties, databases = [prober.duty()], list_database_nodes(config)
+    duties = [prober.duty()]
+    databases = list_database_nodes(config)
     if node not in databases:
         # The other duties need a majority in etcd, and each majority has a database node.
         return tuple(duties)
     if site.ttl_s is not None:
-        provider, servers = (build_dns_provider(config, secrets_dir), partial(build_name_server_reader, config))
+        provider = build_dns_provider(config, secrets_dir)
+        servers = partial(build_name_server_reader, config)
         duties.append(DnsWriter(node, site, provider, shared, clocks).duty(prober.has_recent_failure))
-        zones = {each: find_dns_zone(config, each) or each for each in site.domains}
+        zones = {domain: find_dns_zone(config, domain) or domain for domain in site.domains}
         trial = DnsTrial(node, zones, site.ttl_s, provider, servers, shared, clocks)
         trial.tries_addresses = node == min(databases)
         duties.append(trial.duty())
@@ -72,7 +75,8 @@ def build_entry_duties(config: Config, site: EntrySite, node: str, store: Store)
 
 def _list_required_services(config: Config, node: str) -> Iterator[RequiredService]:
     """Yield what a node needs to lead customers away from a dead entry.  The proofs only read."""
-    site, secrets_dir = site_of(config), locations_of(config, node).secrets_dir
+    site = site_of(config)
+    secrets_dir = locations_of(config, node).secrets_dir
     if site is None or node not in list_database_nodes(config):
         return
     if site.ttl_s is not None:
@@ -95,7 +99,8 @@ def _build_certificate_duty(
     obstacle: Obstacle = challenge.find_obstacle
     dns = None
     if site.ttl_s is not None:
-        provider, servers = (build_dns_provider(config, secrets_dir), partial(build_name_server_reader, config))
+        provider = build_dns_provider(config, secrets_dir)
+        servers = partial(build_name_server_reader, config)
         zones = tuple(map(normalize_domain, entry.dns.zones))
         dns = DnsChallenge(site, subject.domains, zones, provider, servers, clocks)
         obstacle = dns.find_obstacle if needs_dns_challenge(subject) else obstacle
@@ -106,10 +111,10 @@ def _load_custom_ca_roots(secrets_dir: Path) -> str | None:
     """Return the user's own roots.  A damaged file must not stop the steward's other work."""
     path = secrets_dir / CA_SECRET
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return None
-    return _read_ca_roots_file(path, (found.st_ino, found.st_ctime_ns, found.st_size))
+    return _read_ca_roots_file(path, (status.st_ino, status.st_ctime_ns, status.st_size))
 
 
 @lru_cache(maxsize=1)

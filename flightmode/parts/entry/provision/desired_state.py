@@ -10,7 +10,11 @@ from flightmode.model.web import entry_controller_settings
 from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY, RULES
 from flightmode.parts.entry.floating.provision import hook_packages
 from flightmode.parts.entry.haproxy.provision import health_path_precheck
-from flightmode.parts.entry.haproxy.provision import units as entry_units
+from flightmode.parts.entry.haproxy.provision.units import (
+    render_controller_unit,
+    render_firewall_rules,
+    render_haproxy_unit,
+)
 from flightmode.provision.desired.desired_state import (
     PROXY,
     PUBLIC,
@@ -30,19 +34,21 @@ def add_web_entry(config: Config, host: DesiredHost, bundle: HostBundle) -> Desi
     site = site_of(config)
     if site is None or host.name not in entry_machines(config):
         return host
-    user, home = entry_controller_settings.USER, entry_controller_settings.DIRECTORY
-    nodes = tuple(api_url(config, each) for each in config.nodes)
-    witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
+    user = entry_controller_settings.USER
+    home = entry_controller_settings.DIRECTORY
+    nodes = tuple(api_url(config, node) for node in config.nodes)
+    witnesses = (name for name, node in config.nodes.items() if node.kind is NodeKind.WITNESS)
     plain = entry_controller_settings.EntrySettings(
         host.name, site, nodes, staging=bundle.staging, revoked=bundle.revoked
     )
-    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
+    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, name) for name in witnesses)))
     path = f"{home}/{entry_controller_settings.SETTINGS}"
     units = {
-        HAPROXY: entry_units.render_haproxy_unit(site.floating),
-        CONTROLLER: entry_units.render_controller_unit(site.floating),
+        HAPROXY: render_haproxy_unit(site.floating),
+        CONTROLLER: render_controller_unit(site.floating),
     }
-    rules, own = (entry_units.render_firewall_rules(config, site).encode(), Ownership(0o600, f"{user}:{user}"))
+    rules = render_firewall_rules(config, site).encode()
+    own = Ownership(0o600, f"{user}:{user}")
     files = [
         *unit_files(units),
         DesiredFile(RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),

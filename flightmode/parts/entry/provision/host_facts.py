@@ -61,7 +61,9 @@ done
 
 def parse_facts(answer: str) -> EntryHostFacts:
     """Parse the output of `build_facts_script`.  Other lines are ignored."""
-    words, debian, holders = set[str](), "", list[PortHolder]()
+    words = set[str]()
+    debian = ""
+    holders = list[PortHolder]()
     callers = set[str]()
     for line in answer.splitlines():
         match line.split():
@@ -79,5 +81,5 @@ def parse_facts(answer: str) -> EntryHostFacts:
         debian_unit=debian,
         holders=tuple(dict.fromkeys(holders)),
         has_foreign_nginx="nginx" in words,
-        callers=tuple(sorted(each for each in callers if not each.startswith("127."))),
+        callers=tuple(sorted(caller for caller in callers if not caller.startswith("127."))),
     )

@@ -55,14 +55,16 @@ def issue_entry_certificates(config: Config, home: Path) -> None:
 
 
 def _issue_certificate(home: Path, machine: str) -> None:
-    apps, cluster = (app_certificates.load_or_create_apps_ca(home), CertificateAuthority.load(home / "ca"))
+    apps = app_certificates.load_or_create_apps_ca(home)
+    cluster = CertificateAuthority.load(home / "ca")
     issue_entry_certificate(apps, cluster, machine, entry_tls_dir(home, machine))
 
 
 def add_entry_files(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
     """Add the files of the machine's entry, and a node's secrets for the entries."""
     secrets = collect_node_secrets(config, home, config.nodes[machine].kind) if machine in config.nodes else {}
-    entry, revoked = collect_entry_files(config, home, machine), sorted(read_serials(home / "secrets" / REVOKED))
+    entry = collect_entry_files(config, home, machine)
+    revoked = sorted(read_serials(home / "secrets" / REVOKED))
     return replace(bundle, files={**bundle.files, **secrets}, entry=entry, revoked=tuple(revoked))
 
 
@@ -97,7 +99,8 @@ def _collect_trusted_certs(config: Config, home: Path) -> dict[str, bytes]:
 
     The operator's directory remembers earlier ones, because the entries don't all change at once.
     """
-    files, path = read_extra_roots(config, home), home / "entries" / _PINS
+    files = read_extra_roots(config, home)
+    path = home / "entries" / _PINS
     if not config.entry.domains or config.entry.certificate != "own":
         return files
     earlier = extract_certificates(path.read_text(errors="replace")) if path.exists() else b""
@@ -110,7 +113,8 @@ def _collect_trusted_certs(config: Config, home: Path) -> dict[str, bytes]:
 
 def _pin_certificate(config: Config, home: Path) -> bytes:
     """Return the own certificate if the nodes must trust it directly.  Raises EntryError."""
-    site, pem = site_of(config), read_own_certificate(config, home).get(CERTIFICATE)
+    site = site_of(config)
+    pem = read_own_certificate(config, home).get(CERTIFICATE)
     if site is None or pem is None:
         return b""
     try:
@@ -122,7 +126,7 @@ def _pin_certificate(config: Config, home: Path) -> bytes:
 
 def find_file_problems(config: Config, home: Path) -> Iterator[FlightmodeError]:
     """Yield each error with which `provision` would refuse the user's files.  Changes nothing."""
-    told = set[str]()
+    reported = set[str]()
     for read in (
         read_maintenance_page,
         read_own_certificate,
@@ -134,8 +138,8 @@ def find_file_problems(config: Config, home: Path) -> Iterator[FlightmodeError]:
         try:
             read(config, home)
         except FlightmodeError as wrong:
-            if wrong.message not in told:
-                told.add(wrong.message)
+            if wrong.message not in reported:
+                reported.add(wrong.message)
                 yield wrong
 
 
@@ -145,7 +149,8 @@ def list_warnings(config: Config, home: Path) -> Iterator[tuple[str, str]]:
     if (provider := config.entry.dns.provider) and provider not in TESTED:
         text = f'entry.dns.provider: "{provider}" is not tested, and may keep a dead address in DNS'
         yield text, "flightmode preflight"
-    site, pem = site_of(config), read_own_certificate(config, home).get(CERTIFICATE)
+    site = site_of(config)
+    pem = read_own_certificate(config, home).get(CERTIFICATE)
     if site is None or pem is None:
         return
     if find_distrust_reason(pem, site.host, read_extra_roots(config, home).get(_ROOTS, b"").decode()):
@@ -201,7 +206,8 @@ def read_maintenance_page(config: Config, home: Path) -> dict[str, bytes]:
 
 def read_own_certificate(config: Config, home: Path) -> dict[str, bytes]:
     """Return the site's certificate, if it is the user's own.  Raises EntryFileWrong."""
-    site, path = site_of(config), home / "secrets" / CERTIFICATE_SECRET
+    site = site_of(config)
+    path = home / "secrets" / CERTIFICATE_SECRET
     if site is None or not site.has_own_certificate:
         return {}
     _require_private_file(path, 'entry.certificate = "own" needs the certificate, its chain and its key')
@@ -213,7 +219,8 @@ def read_own_certificate(config: Config, home: Path) -> dict[str, bytes]:
 
 def read_dns_credentials(config: Config, home: Path) -> dict[str, bytes]:
     """Return the credentials for the DNS provider, if there is one.  Raises EntryFileWrong."""
-    provider, path = config.entry.dns.provider, home / "secrets" / DNS_SECRET
+    provider = config.entry.dns.provider
+    path = home / "secrets" / DNS_SECRET
     if not (config.entry.domains and provider):
         return {}
     check_provider(provider)
@@ -231,10 +238,10 @@ def read_extra_roots(config: Config, home: Path) -> dict[str, bytes]:
     path = home / "secrets" / CA_SECRET
     if not (config.entry.domains and path.exists()):
         return {}
-    found = extract_certificates(read_private_text(path))
-    if not found:
+    roots = extract_certificates(read_private_text(path))
+    if not roots:
         raise _wrong_file_error(path, f"{path} must hold root certificates in PEM, and has no valid one")
-    return {_ROOTS: found}
+    return {_ROOTS: roots}
 
 
 def _require_private_file(path: Path, why: str) -> None:

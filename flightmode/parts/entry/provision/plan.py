@@ -68,9 +68,9 @@ def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
     return HostPlan(wanted.name, (), steps)
 
 
-def plan_dropped_removal(wanted: DesiredHost, found: Collection[str]) -> tuple[ProvisionStep, ...]:
+def plan_dropped_removal(wanted: DesiredHost, existing_paths: Collection[str]) -> tuple[ProvisionStep, ...]:
     """In an uninstall, remove an entry that flightmode.toml no longer names."""
-    return plan_entry_removal(wanted).steps if DIRECTORY in found and not wanted.has_entry else ()
+    return plan_entry_removal(wanted).steps if DIRECTORY in existing_paths and not wanted.has_entry else ()
 
 
 def plan_stopped_removal(wanted: DesiredHost, _found: Collection[str]) -> list[ProvisionStep]:

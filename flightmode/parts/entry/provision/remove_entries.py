@@ -42,9 +42,12 @@ async def remove_entries(rollout: Rollout) -> int:
     Call it when the nodes have the new file, because they take the addresses out of DNS.  An entry
     to which customers may still come stays, with a warning.  Raises like `run_plans`.
     """
-    cluster_dir, wait_s, report = rollout.cluster_dir, rollout.wait_s, rollout.report
+    cluster_dir = rollout.cluster_dir
+    wait_s = rollout.wait_s
+    report = rollout.report
     hosts = [host for host, plan in rollout.planned if plan.loses_entry]
-    steps, site = 0, site_of(cluster_dir.config)
+    steps = 0
+    site = site_of(cluster_dir.config)
     for host in hosts:
         async with connect_to_hosts(cluster_dir, [host]) as remotes:
             link = remotes[host.name]
@@ -66,33 +69,33 @@ async def _wait_until_unused(
     cluster_dir: ClusterDir, site: EntrySite, host: DesiredHost, link: RemoteHost, wait_s: float, report: Report
 ) -> list[str]:
     """Wait until customers no longer come to this entry.  Return why they still may."""
-    said = (await link.run(_LOOK)).out
-    if said.strip() == _STOPPED:
+    output = (await link.run(_LOOK)).out
+    if output.strip() == _STOPPED:
         return []
     try:
-        before = codec.load(EntrySettings, said).site
+        before = codec.load(EntrySettings, output).site
     except RecordUnreadable:
         return [f"its former addresses are unknown: {DIRECTORY}/{SETTINGS} can't be read"]
     addresses = [address for address, name in before.machine_by_address.items() if name == host.name]
     async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         try:
-            seen = await fetch_overview(cluster)
+            overview = await fetch_overview(cluster)
         except NoEntry as failure:
             return [failure.message]
         waited = await wait_for_rule(
             cluster,
-            seen,
-            lambda now: list_removal_waits(now, host.name, addresses),
-            wait_s + dns_change_time_s(seen, addresses) + client_cache_time_s(seen),
+            overview,
+            lambda latest: list_removal_waits(latest, host.name, addresses),
+            wait_s + dns_change_time_s(overview, addresses) + client_cache_time_s(overview),
             report,
         )
     if waited.left or site.ttl_s is not None or site.floating is not None:
-        return [each.text for each in waited.left]
+        return [wait.text for wait in waited.left]
     return await find_domains_pointing_here(link, site.domains, addresses, site.machine_by_address)
 
 
 def _format_kept_entry(cluster_dir: ClusterDir, host: DesiredHost, reasons: Sequence[str]) -> str:
-    listed = "".join(f"\n  {each}" for each in reasons)
+    listed = "".join(f"\n  {reason}" for reason in reasons)
     return (
         f"{host.name} keeps its web entry, because customers may still connect to it:{listed}\n"
         f"Later, run again: {sh(t'flightmode provision --config {cluster_dir.path}')}\n"

@@ -58,15 +58,19 @@ class HttpsProbe:
 
     def __init__(self, site: EntrySite, roots: Callable[[], str | None], within_s: float = EVERY_S) -> None:
         """`roots` returns certificates in PEM, trusted besides the system's.  They may change."""
-        self._site, self._within_s = site, within_s
-        self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict_context)
+        self._site = site
+        self._within_s = within_s
+        self._roots = roots
+        self._build_strict = lru_cache(maxsize=1)(_build_strict_context)
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
+        self._lax.check_hostname = False
+        self._lax.verify_mode = ssl.CERT_NONE
         self._open: dict[str, _Connection] = {}
 
     async def __call__(self, address: str, verifies: bool) -> ProbeResult | None:
         """Return the result, or None if this machine has no route to that kind of address."""
-        is_reached = keeps = False
+        is_reached = False
+        keeps = False
         try:
             if not _has_route(address):
                 return None

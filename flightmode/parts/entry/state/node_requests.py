@@ -38,7 +38,7 @@ class EntryWaitResult:
     @property
     def pending_text(self) -> str:
         """What is left, to append to a message."""
-        return "".join(f"\n  {each.text}" for each in self.left)
+        return "".join(f"\n  {wait.text}" for wait in self.left)
 
 
 async def fetch_overview(cluster: ClusterClient, *, hurries: bool = False) -> EntryOverview:
@@ -51,7 +51,7 @@ async def fetch_overview(cluster: ClusterClient, *, hurries: bool = False) -> En
     except RequestUnknown:
         text = "the nodes don't have the [entry] of flightmode.toml yet"
         raise NoEntry(text, hint="flightmode provision") from None
-    return merge_overviews([codec.from_data(EntryOverview, each.body) for each in answers])
+    return merge_overviews([codec.from_data(EntryOverview, answer.body) for answer in answers])
 
 
 async def post_request(cluster: ClusterClient, path: str, body: dict[str, object]) -> dict[str, Any]:
@@ -61,9 +61,9 @@ async def post_request(cluster: ClusterClient, path: str, body: dict[str, object
     """
     answers, _ = await cluster.get_from_all(PATH)
     failures = []
-    for each in answers:
+    for answer in answers:
         try:
-            accepted: dict[str, Any] = (await cluster.post_to(each.node, path, body)).body
+            accepted: dict[str, Any] = (await cluster.post_to(answer.node, path, body)).body
         except FlightmodeError as failure:
             if not (failure.retry or isinstance(failure, StoreError)):
                 raise
@@ -76,32 +76,32 @@ async def post_request(cluster: ClusterClient, path: str, body: dict[str, object
 
 async def wait_for_rule(
     cluster: ClusterClient,
-    seen: EntryOverview,
+    overview: EntryOverview,
     rule: Callable[[EntryOverview], Sequence[PendingCondition]],
     within_s: float,
     report: Report,
 ) -> EntryWaitResult:
-    """Look until the rule lists nothing, or the time is over.  `seen` is an earlier overview."""
+    """Poll until the rule lists nothing, or the time is over.  `overview` is the caller's latest one."""
     began_s = time.monotonic()
-    told: dict[tuple[str, str], tuple[str, float]] = {}
+    reported: dict[tuple[str, str], tuple[str, float]] = {}
     while True:
         try:
-            seen = await fetch_overview(cluster)
+            overview = await fetch_overview(cluster)
         except FlightmodeError as failure:
             # During `provision`, only a node without [entry] may answer for a moment.
             if not (failure.retry or isinstance(failure, NoEntry)):
                 raise
             left: Sequence[PendingCondition] = [PendingCondition("nodes", "", failure.message)]
         else:
-            left = rule(seen)
+            left = rule(overview)
         took_s = time.monotonic() - began_s
         if not left or took_s >= within_s:
-            return EntryWaitResult(seen, tuple(left), took_s)
-        worded = dict.fromkeys(replace(each, text=describe_wait(each, took_s)) for each in left)
-        fresh = [each for each in worded if _should_report_wait(each, told, took_s)]
-        for each in fresh:
-            told[each.topic, each.machine] = each.text, took_s
-            report(each.text)
+            return EntryWaitResult(overview, tuple(left), took_s)
+        worded = dict.fromkeys(replace(wait, text=describe_wait(wait, took_s)) for wait in left)
+        fresh = [wait for wait in worded if _should_report_wait(wait, reported, took_s)]
+        for wait in fresh:
+            reported[wait.topic, wait.machine] = wait.text, took_s
+            report(wait.text)
         await asyncio.sleep(POLL_S)
 
 
@@ -112,8 +112,10 @@ def describe_wait(wait: PendingCondition, took_s: float) -> str:
     return f"waiting: {wait.text}"
 
 
-def _should_report_wait(wait: PendingCondition, told: dict[tuple[str, str], tuple[str, float]], took_s: float) -> bool:
-    text, at_s = told.get((wait.topic, wait.machine), ("", -_REPEAT_S))
+def _should_report_wait(
+    wait: PendingCondition, reported: dict[tuple[str, str], tuple[str, float]], took_s: float
+) -> bool:
+    text, at_s = reported.get((wait.topic, wait.machine), ("", -_REPEAT_S))
     return text != wait.text and took_s - at_s >= _REPEAT_S
 
 
@@ -122,7 +124,7 @@ async def fetch_address_changes(cluster: ClusterClient) -> list[AddressChange]:
 
     Raises StoreUnknown if no node has ever read them, NoEntry, NodeUnreachable.
     """
-    seen = await fetch_overview(cluster)
-    if seen.records_ago_s is None:
+    overview = await fetch_overview(cluster)
+    if overview.records_ago_s is None:
         raise StoreUnknown("no node could read them from etcd")
-    return list_address_changes(seen)
+    return list_address_changes(overview)

@@ -41,8 +41,12 @@ class EntryProbeDuty:
         shared: EntryStateCache,
         clocks: StewardClocks,
     ) -> None:
-        self._me, self._site, self._addresses = me, site, addresses
-        self._probe, self._shared, self._clocks = probe, shared, clocks
+        self._me = me
+        self._site = site
+        self._addresses = addresses
+        self._probe = probe
+        self._shared = shared
+        self._clocks = clocks
         self._streaks = ProbeStreaks()
         self._looks: tuple[AddressProbe, ...] = ()
         self._fresh = asyncio.Event()
@@ -56,7 +60,7 @@ class EntryProbeDuty:
     def has_recent_failure(self, _wall_s: float) -> bool:
         """Whether any node has lately begun to see a failure."""
         last = self._shared.last
-        others = () if last is None else (look for each in last.probes for look in each.looks)
+        others = () if last is None else (look for probes in last.probes for look in probes.looks)
         return has_recent_failure((*self._looks, *others), self._site.after_s)
 
     async def run(self) -> None:
@@ -64,9 +68,10 @@ class EntryProbeDuty:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._publish_results())
             while True:
-                began_s, verifies = self._clocks.now_s(), self._should_have_certificate()
-                found = await asyncio.gather(*(self._probe(a, verifies) for a in self._addresses))
-                results = dict(zip(self._addresses, found, strict=True))
+                began_s = self._clocks.now_s()
+                verifies = self._should_have_certificate()
+                outcomes = await asyncio.gather(*(self._probe(address, verifies) for address in self._addresses))
+                results = dict(zip(self._addresses, outcomes, strict=True))
                 self._looks = self._streaks.add_round(results, began_s, self._clocks.now_s())
                 self._fresh.set()
                 await asyncio.sleep(max(began_s + EVERY_S - self._clocks.now_s(), 0.0))
@@ -90,12 +95,14 @@ class EntryProbeDuty:
         while True:
             await self._fresh.wait()
             self._fresh.clear()
-            looks, now_s = self._looks, self._clocks.now_s()
+            looks = self._looks
+            now_s = self._clocks.now_s()
             if not should_publish(looks, last, now_s - last_s, self._site.after_s):
                 continue
             try:
                 await self._shared.records.write_node_record(EntryProbes(self._me, self._clocks.wall_s(), looks))
-                last, last_s = looks, now_s
+                last = looks
+                last_s = now_s
                 await self._shared.read(_READ_EVERY_S)
             except StoreError as failure:
                 _log.debug("the probes were not published", why=failure.message)

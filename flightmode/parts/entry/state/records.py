@@ -19,7 +19,7 @@ class EntryState:
     dns: StoredRecord[DnsDutyState]
     certificate: StoredRecord[SiteCertificate]
     probes: tuple[EntryProbes, ...]
-    """The probes of any age: `parts/entry/state/rules/address_health.py` tells which are fresh."""
+    """The probes of any age: `rules/address_health.py` tells which are fresh."""
     trials: tuple[DnsProviderTrial, ...]
     floating: StoredRecord[FloatingRecord]
     fault: EntryFault = field(default_factory=EntryFault)
@@ -34,23 +34,24 @@ class EntryRecords:
 
     async def read(self) -> EntryState:
         """Read all records.  An unreadable one is an error, so that nobody overwrites it."""
-        taken = await self.store.read(keys.entry_prefix(self.cluster))
+        snapshot = await self.store.read(keys.entry_prefix(self.cluster))
         return EntryState(
-            taken.revision,
-            self._decode_record(taken, EntryRequests, "wishes"),
-            self._decode_record(taken, DnsDutyState, "dns"),
-            self._decode_record(taken, SiteCertificate, "certificate"),
-            self._decode_node_records(taken, EntryProbes, "probes"),
-            self._decode_node_records(taken, DnsProviderTrial, "trials"),
-            self._decode_record(taken, FloatingRecord, "floating"),
-            codec.load_from_snapshot(EntryFault, taken, keys.entry_record(self.cluster, "fault")) or EntryFault(),
+            snapshot.revision,
+            self._decode_record(snapshot, EntryRequests, "wishes"),
+            self._decode_record(snapshot, DnsDutyState, "dns"),
+            self._decode_record(snapshot, SiteCertificate, "certificate"),
+            self._decode_node_records(snapshot, EntryProbes, "probes"),
+            self._decode_node_records(snapshot, DnsProviderTrial, "trials"),
+            self._decode_record(snapshot, FloatingRecord, "floating"),
+            codec.load_from_snapshot(EntryFault, snapshot, keys.entry_record(self.cluster, "fault")) or EntryFault(),
         )
 
     async def compare_and_swap[T](self, before: StoredRecord[T], value: T) -> StoredRecord[T] | None:
         """Write the record, unless it has changed since `before`.  Then return None."""
-        compare, put = Compare(before.key, before.revision), Put(before.key, codec.dump(value))
-        done = await self.store.commit((compare,), (put,))
-        return StoredRecord(before.key, value, done.revision) if done.succeeded else None
+        compare = Compare(before.key, before.revision)
+        put = Put(before.key, codec.dump(value))
+        commit = await self.store.commit((compare,), (put,))
+        return StoredRecord(before.key, value, commit.revision) if commit.succeeded else None
 
     async def write_node_record(self, value: EntryProbes | DnsProviderTrial) -> None:
         """Write a node's own record."""
@@ -58,9 +59,9 @@ class EntryRecords:
         key = keys.entry_record(self.cluster, kind, value.node)
         await self.store.commit((), (Put(key, codec.dump(value)),))
 
-    def _decode_record[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> StoredRecord[T]:
+    def _decode_record[T](self, snapshot: StoreSnapshot, kind: type[T], name: str) -> StoredRecord[T]:
         key = keys.entry_record(self.cluster, name)
-        entry = taken.entries.get(key)
+        entry = snapshot.entries.get(key)
         if entry is None:
             return StoredRecord(key, kind(), 0)
         value = codec.load_if_readable(kind, entry.value)
@@ -69,7 +70,7 @@ class EntryRecords:
             raise RecordUnreadable(f"this release can't read {key}")
         return StoredRecord(key, value, entry.mod_revision)
 
-    def _decode_node_records[T](self, taken: StoreSnapshot, kind: type[T], name: str) -> tuple[T, ...]:
-        below = f"{keys.entry_record(self.cluster, name)}/"
-        found = (codec.load_from_snapshot(kind, taken, key) for key in taken.entries if key.startswith(below))
-        return tuple(each for each in found if each is not None)
+    def _decode_node_records[T](self, snapshot: StoreSnapshot, kind: type[T], name: str) -> tuple[T, ...]:
+        prefix = f"{keys.entry_record(self.cluster, name)}/"
+        values = (codec.load_from_snapshot(kind, snapshot, key) for key in snapshot.entries if key.startswith(prefix))
+        return tuple(value for value in values if value is not None)

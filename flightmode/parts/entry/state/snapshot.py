@@ -24,9 +24,11 @@ class EntryStateCache:
     """Reads the records, and remembers the last answer."""
 
     def __init__(self, records: EntryRecords, clocks: StewardClocks) -> None:
-        self.records, self._clocks = records, clocks
+        self.records = records
+        self._clocks = clocks
         self.last: EntrySnapshot | None = None
-        self._freshness, self._lock = ProbeFreshness(), asyncio.Lock()
+        self._freshness = ProbeFreshness()
+        self._lock = asyncio.Lock()
 
     async def read(self, max_age_s: float = _SAME_ROUND_S) -> EntrySnapshot:
         """Return an answer that is younger than `max_age_s`.  Raises StoreError."""

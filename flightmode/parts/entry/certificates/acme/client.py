@@ -39,10 +39,12 @@ _UNKNOWN_ORDER: Final = (403, 404)
 
 
 class AcmeClient:
-    """The calls of `Authority` in `parts/entry/certificates/port.py`, with results that fit into JSON."""
+    """The calls of `AcmeAuthority` in `certificates/port.py`, with results that fit into JSON."""
 
     def __init__(self, directory: str, domains: Sequence[str], email: str, net: AcmeNetwork) -> None:
-        self._domains, self._email, self._net = list(domains), email, net
+        self._domains = list(domains)
+        self._email = email
+        self._net = net
         self._uses_dns = any(map(is_wildcard, domains))
         self._acme = ClientV2(ClientV2.get_directory(directory, net), net)
         # Any JSON object passes for a directory.
@@ -93,8 +95,8 @@ class AcmeClient:
             return None
         issuer = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
         serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1)
-        parts = (base64.urlsafe_b64encode(each) for each in (issuer.key_identifier or b"", serial))
-        name = ".".join(each.decode().rstrip("=") for each in parts)
+        parts = (base64.urlsafe_b64encode(part) for part in (issuer.key_identifier or b"", serial))
+        name = ".".join(part.decode().rstrip("=") for part in parts)
         reply = self._net.get(f"{self._acme.directory['renewalInfo'].rstrip('/')}/{name}")
         window = messages.RenewalInfo.from_json(reply.json()).suggested_window
         return (window.start.timestamp(), window.end.timestamp()) if window.start < window.end else None
@@ -110,7 +112,8 @@ class AcmeClient:
 
     def _certificate_url(self, url: str, key: str) -> str:
         """Take the order from its present state to its end."""
-        pause_s, has_answered = _FIRST_PAUSE_S, False
+        pause_s = _FIRST_PAUSE_S
+        has_answered = False
         while True:
             order = self._order(url)
             if order.status == messages.STATUS_VALID and order.certificate:
@@ -135,22 +138,22 @@ class AcmeClient:
             raise
 
     def _authorizations(self, order: Any) -> list[Any]:
-        found = (self._fetch(each).json() for each in order.authorizations)
-        return [messages.Authorization.from_json(each) for each in found]
+        documents = (self._fetch(url).json() for url in order.authorizations)
+        return [messages.Authorization.from_json(document) for document in documents]
 
     def _find_offers(self, order: Any) -> Iterator[tuple[str, Any]]:
         """Yield each domain that is not validated yet, without its `*.`, and its challenge."""
         kind, way = (challenges.DNS01, "DNS") if self._uses_dns else (challenges.HTTP01, "HTTP")
-        for each in self._authorizations(order):
-            if each.status != messages.STATUS_PENDING:
+        for authorization in self._authorizations(order):
+            if authorization.status != messages.STATUS_PENDING:
                 continue
-            offer = next((c for c in each.challenges if type(c.chall) is kind), None)
+            offer = next((challenge for challenge in authorization.challenges if type(challenge.chall) is kind), None)
             if offer is None:
                 raise OrderFailed(
-                    f"the authority does not validate {each.identifier.value} over {way}. Choose "
+                    f"the authority does not validate {authorization.identifier.value} over {way}. Choose "
                     'another entry.acme_directory, or set entry.certificate = "own"'
                 )
-            yield strip_wildcard(each.identifier.value.lower()), offer
+            yield strip_wildcard(authorization.identifier.value.lower()), offer
 
     def _answer(self, order: Any) -> None:
         """Tell the authority that the TXT records or the entries are ready."""
@@ -160,14 +163,14 @@ class AcmeClient:
 
     def _why_invalid(self, order: Any) -> str:
         try:
-            found = self._authorizations(order)
+            authorizations = self._authorizations(order)
         except messages.Error:
             # The authority forgets them when they expire.
-            found = []
-        for each in found:
-            for offer in each.challenges:
+            authorizations = []
+        for authorization in authorizations:
+            for offer in authorization.challenges:
                 if offer.error is not None:
-                    return describe_refusal(offer.error, each.identifier.value, by_dns=self._uses_dns)
+                    return describe_refusal(offer.error, authorization.identifier.value, by_dns=self._uses_dns)
         return describe_refusal(order.error) if order.error else "the order has expired"
 
     def _fetch(self, url: str) -> requests.Response:
@@ -175,7 +178,8 @@ class AcmeClient:
 
 
 def _generate_key_pem() -> str:
-    key, plain = ec.generate_private_key(ec.SECP256R1()), serialization.NoEncryption()
+    key = ec.generate_private_key(ec.SECP256R1())
+    plain = serialization.NoEncryption()
     pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, plain)
     return pem.decode()
 

@@ -34,8 +34,8 @@ _TO_DO: Final[Mapping[str | None, str]] = {
 
 def describe_refusal(refusal: messages.Error, domain: str = "", *, by_dns: bool = False) -> str:
     """Describe an error of the authority.  `domain`: the one whose validation has failed."""
-    said = str(refusal.detail or refusal.description or refusal.typ)
-    words = "".join(each if each.isprintable() else " " for each in said).split()
+    reason = str(refusal.detail or refusal.description or refusal.typ)
+    words = "".join(character if character.isprintable() else " " for character in reason).split()
     detail = " ".join(words)[:_LONGEST_DETAIL].rstrip(".")
     what = f"could not validate {domain}" if domain else "refuses"
     to_do = _TO_DO.get(refusal.code, _REACH if domain else "Run `flightmode explain FM730`")

@@ -1,4 +1,4 @@
-"""The connection to the authority, for `parts/entry/certificates/acme/client.py`."""
+"""The connection to the authority, for `client.py`."""
 
 import ssl
 import time
@@ -34,7 +34,8 @@ class AcmeNetwork(ClientNetwork):
         self.session.mount("https://", _SslContextAdapter(trust))
         self.session.hooks["response"].append(self._remember_reply)
         self.status = 0
-        self._date = self._retry_after = ""
+        self._date = ""
+        self._retry_after = ""
 
     def server_time_s(self) -> float:
         """Return the authority's time at its last answer, or ours if it did not say."""

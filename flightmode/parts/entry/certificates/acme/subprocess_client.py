@@ -22,7 +22,7 @@ WITHIN_S: Final = 180.0
 
 @dataclass(frozen=True, slots=True)
 class ChildAuthority:
-    """An `Authority` that runs `parts/entry/certificates/acme/client.py`."""
+    """An `AcmeAuthority` that runs `client.py`."""
 
     subject: CertificateSubject
     email: str
@@ -42,8 +42,8 @@ class ChildAuthority:
         return OpenOrder(*await self._call_child("place", account_key))
 
     async def list_challenges(self, account_key: str, order: OpenOrder) -> tuple[ChallengeRecord, ...]:
-        found = await self._call_child("list_challenges", account_key, order.url)
-        return tuple(ChallengeRecord(*each) for each in found)
+        pairs = await self._call_child("list_challenges", account_key, order.url)
+        return tuple(ChallengeRecord(*pair) for pair in pairs)
 
     async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, IssuedCertificate]:
         pem, facts = await self._call_child("finish", account_key, order.url, order.key)
@@ -56,7 +56,8 @@ class ChildAuthority:
             "settings": (self.subject.directory, self.subject.domains, self.email, self.roots()),
             "within_s": self.within_s,
         }
-        argv, given = module_argv("flightmode.parts.entry.certificates.acme.client"), json.dumps(request).encode()
+        argv = module_argv("flightmode.parts.entry.certificates.acme.client")
+        given = json.dumps(request).encode()
         try:
             ended = await process.run_program(argv, os.environ, within_s=self.within_s, given=given)
         except TimeoutError:

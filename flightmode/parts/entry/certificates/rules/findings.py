@@ -23,6 +23,7 @@ _RETRY_S: Final = 3600.0
 """How long a renewal may fail or be late.  The authority has short outages."""
 _FIRST_S: Final = 600.0
 """How long the first order may fail, because the authority's resolvers must see the records."""
+_PROVISION: Final = "flightmode provision"
 
 
 def check_site_certificate(facts: HealthFacts) -> Iterator[Finding]:
@@ -39,37 +40,40 @@ def check_site_certificate(facts: HealthFacts) -> Iterator[Finding]:
     if entry.seen.site.has_own_certificate:
         yield from _check_own_certificate(entry)
     elif has_fresh_records(entry.seen):
-        yield from (each for each in check_renewal(entry) if each.is_concern)
+        yield from (finding for finding in check_renewal(entry) if finding.is_concern)
         yield from _check_newest_is_served(entry)
 
 
 def check_renewal(entry: SiteFacts) -> Iterator[Finding]:
     """Judge the authority's certificate.  A failure that may still heal only stops a flight."""
-    seen, stored = entry.seen, entry.seen.certificate
+    overview = entry.seen
+    stored = entry.seen.certificate
     why = f": {sanitize_remote_text(stored.problem)}" if stored.problem else ""
     failing_s = entry.seconds_since(stored.problem_wall_s) if stored.problem else 0.0
-    missing = [each for each in seen.site.domains if not is_covered_by_certificate(each, stored.domains)]
+    missing = [domain for domain in overview.site.domains if not is_covered_by_certificate(domain, stored.domains)]
     if missing:
-        found = lacks.NoCertificate.build_finding(f"{', '.join(missing)}: there is no certificate yet{why}")
-        ours, used = seen.site.machine_by_address.keys(), {*missing} - {seen.site.staging_domain}
-        found = replace(found, blinds=bool(used))
-        is_visited = any(e.name in used and ours & set(e.values) for e in seen.dns.records)
-        ends_s = min((each.ends_wall_s or 0.0 for each in entry.reports.values()), default=0.0)
-        if not stored.fingerprint and ends_s and all(e.fingerprint for e in entry.reports.values()):
+        finding = lacks.NoCertificate.build_finding(f"{', '.join(missing)}: there is no certificate yet{why}")
+        ours = overview.site.machine_by_address.keys()
+        used = {*missing} - {overview.site.staging_domain}
+        finding = replace(finding, blinds=bool(used))
+        is_visited = any(records.name in used and ours & set(records.values) for records in overview.dns.records)
+        ends_s = min((report.ends_wall_s or 0.0 for report in entry.reports.values()), default=0.0)
+        if not stored.fingerprint and ends_s and all(report.fingerprint for report in entry.reports.values()):
             # The entries still serve the user's own, or one from before etcd was rebuilt.
-            yield _add_expiry(found, ends_s, entry)
+            yield _add_expiry(finding, ends_s, entry)
         else:
-            yield _escalate_to_outage(found) if is_visited and failing_s >= _FIRST_S else found
+            yield _escalate_to_outage(finding) if is_visited and failing_s >= _FIRST_S else finding
     if not stored.fingerprint:
         return
-    lifetime_s, left_s = stored.ends_wall_s - stored.begins_wall_s, stored.ends_wall_s - seen.wall_s
-    late_s = max(seen.wall_s - stored.renew_wall_s, 0.0 if missing else failing_s)
+    lifetime_s = stored.ends_wall_s - stored.begins_wall_s
+    left_s = stored.ends_wall_s - overview.wall_s
+    late_s = max(overview.wall_s - stored.renew_wall_s, 0.0 if missing else failing_s)
     is_close = _is_close_to_expiry(left_s, lifetime_s)
     if is_close or late_s >= min(_RETRY_S, lifetime_s / 24):
         how = f"fails{why}" if stored.problem else "is overdue"
         text = f"the site's certificate {describe_expiry(left_s)}, and its renewal {how}"
-        found = replace(lacks.RenewalLate.build_finding(text), hurts_at_wall_s=stored.ends_wall_s)
-        yield replace(found, level=Level.ALARM) if is_close else found
+        finding = replace(lacks.RenewalLate.build_finding(text), hurts_at_wall_s=stored.ends_wall_s)
+        yield replace(finding, level=Level.ALARM) if is_close else finding
     elif stored.problem and not missing:
         yield doubt(f"the site's certificate is not renewed{why}", "flightmode entry")
 
@@ -79,10 +83,10 @@ def are_renewals_working(entry: SiteFacts, served_ends_wall_s: float) -> bool:
 
     `served_ends_wall_s` is the earliest end among the certificates that they serve.
     """
-    seen = entry.seen
-    if seen.site.has_own_certificate or not seen.certificate.fingerprint or any(check_renewal(entry)):
+    overview = entry.seen
+    if overview.site.has_own_certificate or not overview.certificate.fingerprint or any(check_renewal(entry)):
         return False
-    return served_ends_wall_s >= seen.certificate.ends_wall_s or seen.orders_ago_s < FOLLOWS_S
+    return served_ends_wall_s >= overview.certificate.ends_wall_s or overview.orders_ago_s < FOLLOWS_S
 
 
 def _check_newest_is_served(entry: SiteFacts) -> Iterator[Finding]:
@@ -95,8 +99,8 @@ def _check_newest_is_served(entry: SiteFacts) -> Iterator[Finding]:
 
 
 def _check_own_certificate(entry: SiteFacts) -> Iterator[Finding]:
-    ends = {n: e.ends_wall_s if e.fingerprint else None for n, e in entry.reports.items()}
-    newest_s = max((each for each in ends.values() if each is not None), default=None)
+    ends = {name: report.ends_wall_s if report.fingerprint else None for name, report in entry.reports.items()}
+    newest_s = max((end_s for end_s in ends.values() if end_s is not None), default=None)
     for name, ends_s in ends.items():
         if ends_s is None:
             text = f"the entry on {name} does not have your certificate"
@@ -111,9 +115,6 @@ def _check_own_certificate(entry: SiteFacts) -> Iterator[Finding]:
     if left_s < min(_OWN_WARN_S, lifetime_s / 4):
         text = f"your own certificate for the site {describe_expiry(left_s)}"
         yield _add_expiry(lacks.EntryCertificateEnds.build_finding(text), newest_s, entry, lifetime_s)
-
-
-_PROVISION: Final = "flightmode provision"
 
 
 def _old_certificate_finding(entry: SiteFacts, name: str, ends_s: float | None) -> Finding:
@@ -131,11 +132,13 @@ def check_peer_cert_expiry(facts: HealthFacts) -> Iterator[Finding]:
     if entry is None:
         return
     # An entry with an expired one can't report any more, so an old report counts too.
-    for report in (each.report for each in entry.seen.entries):
+    for report in (latest.report for latest in entry.seen.entries):
         ends_s = report.peer_ends_wall_s
         owner = f"the entry on {report.machine} for the other machines"
-        if ends_s is not None and (found := judge_certificate(owner, ends_s, entry.seen.wall_s)).is_concern:
-            yield _add_expiry(replace(found, code=lacks.EntryCertificateEnds.code, node=report.machine), ends_s, entry)
+        if ends_s is not None and (finding := judge_certificate(owner, ends_s, entry.seen.wall_s)).is_concern:
+            yield _add_expiry(
+                replace(finding, code=lacks.EntryCertificateEnds.code, node=report.machine), ends_s, entry
+            )
 
 
 def _is_close_to_expiry(left_s: float, lifetime_s: float) -> bool:

@@ -60,8 +60,8 @@ def build_subject(directory: str, domains: tuple[str, ...]) -> CertificateSubjec
 
     Let's Encrypt refuses an order with a name that one of its wildcards covers.
     """
-    wildcards = {each for each in domains if is_wildcard(each)}
-    others = {each for each in domains if not is_covered_by_certificate(each, wildcards)}
+    wildcards = {domain for domain in domains if is_wildcard(domain)}
+    others = {domain for domain in domains if not is_covered_by_certificate(domain, wildcards)}
     return CertificateSubject(directory, tuple(sorted(wildcards | others)))
 
 
@@ -95,8 +95,8 @@ def find_backoff(record: SiteCertificate, subject: CertificateSubject, wall_s: f
         next_wall_s = max(next_wall_s, attempts.recent_wall_s[-FAILURES_AN_HOUR] + HOUR_S)
     if wall_s < next_wall_s:
         return RenewalBackoff(next_wall_s, record.problem)
-    counted = (each.counts_until_wall_s for each in record.issuances if each.subject == subject)
-    ends = sorted(each for each in counted if each > wall_s)
+    counted = (issuance.counts_until_wall_s for issuance in record.issuances if issuance.subject == subject)
+    ends = sorted(until_wall_s for until_wall_s in counted if until_wall_s > wall_s)
     is_working = has_valid_certificate(record, subject, wall_s)
     most = CERTIFICATES_A_WEEK - 1 if is_working else CERTIFICATES_A_WEEK
     if attempts.order is not None or len(ends) < most:
@@ -118,8 +118,9 @@ def apply_renewal_window(record: SiteCertificate, window: tuple[float, float]) -
     """
     if record.is_exposed:
         return record
-    begins, ends = record.begins_wall_s, record.ends_wall_s
-    first, last = (min(max(each, begins), ends - (ends - begins) / 10) for each in window)
+    begins = record.begins_wall_s
+    ends = record.ends_wall_s
+    first, last = (min(max(bound_wall_s, begins), ends - (ends - begins) / 10) for bound_wall_s in window)
     share = int(record.fingerprint[:4], 16) / 0x10000
     return replace(record, renew_wall_s=first + (last - first) * share)
 
@@ -169,7 +170,8 @@ def record_failure(record: SiteCertificate, problem: str, retry_after_s: float, 
 
 def record_new_certificate(record: SiteCertificate, pem: str, new: IssuedCertificate, wall_s: float) -> SiteCertificate:
     """Record the certificate of the open order.  It is due after two thirds of its lifetime."""
-    subject, life_s = record.attempts.subject, new.ends_wall_s - new.begins_wall_s
+    subject = record.attempts.subject
+    life_s = new.ends_wall_s - new.begins_wall_s
     counts_s = life_s if life_s < _SHORT_LIFE_S else WEEK_S
     return replace(
         record_problem(_record_issuance(record, wall_s, counts_s), "", wall_s),
@@ -194,7 +196,9 @@ def record_problem(record: SiteCertificate, problem: str, wall_s: float) -> Site
 def _attempts_for_subject(record: SiteCertificate, subject: CertificateSubject, wall_s: float) -> AcmeAttempts:
     """Return the attempts that count.  Another subject starts without a pause."""
     attempts = record.attempts if record.attempts.subject == subject else AcmeAttempts(subject)
-    recent = tuple(each for each in record.attempts.recent_wall_s if each > wall_s - HOUR_S)
+    recent = tuple(
+        attempt_wall_s for attempt_wall_s in record.attempts.recent_wall_s if attempt_wall_s > wall_s - HOUR_S
+    )
     return replace(attempts, recent_wall_s=recent)
 
 
@@ -206,7 +210,7 @@ def _abandon_order(record: SiteCertificate, wall_s: float) -> SiteCertificate:
 
 
 def _record_issuance(record: SiteCertificate, wall_s: float, for_s: float) -> SiteCertificate:
-    kept = (each for each in record.issuances if each.counts_until_wall_s > wall_s)
+    kept = (issuance for issuance in record.issuances if issuance.counts_until_wall_s > wall_s)
     return replace(record, issuances=(*kept, CertificateIssuance(record.attempts.subject, wall_s + for_s)))
 
 
@@ -223,15 +227,15 @@ def published_addresses(site: EntrySite, ledger: DnsDutyState, domain: str, wall
     A removed address counts for two more TTLs: one for the provider to publish the change, and one
     for caches.  `wall_s` is the local time, like the ledger's.
     """
-    sets = [each for each in ledger.records if each.name == domain and each.kind in ("A", "AAAA")]
-    addresses = {value for each in sets for value in each.values}
+    sets = [records for records in ledger.records if records.name == domain and records.kind in ("A", "AAAA")]
+    addresses = {value for records in sets for value in records.values}
     if not addresses:
         return ()
-    ttl_s = max(site.ttl_s or 0, site.publish_s, *(each.ttl_s or 0 for each in sets))
-    addresses.update(each.address for each in ledger.removals if each.name == domain)
+    ttl_s = max(site.ttl_s or 0, site.publish_s, *(records.ttl_s or 0 for records in sets))
+    addresses.update(removal.address for removal in ledger.removals if removal.name == domain)
     addresses.update(
-        each.address
-        for each in ledger.changes
-        if each.name == domain and not each.is_added and abs(wall_s - each.wall_s) < 2 * ttl_s
+        change.address
+        for change in ledger.changes
+        if change.name == domain and not change.is_added and abs(wall_s - change.wall_s) < 2 * ttl_s
     )
     return tuple(sorted(addresses))

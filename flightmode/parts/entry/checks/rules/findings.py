@@ -24,6 +24,7 @@ from flightmode.parts.entry.state.rules.site_facts import FOLLOWS_S, EntryMachin
 from flightmode.shell_template import sh
 
 _DEPLOY: Final = "flightmode deploy"
+_PROVISION: Final = "flightmode provision"
 _SHARE: Final = 0.25
 """The share of a minute's requests.  One broken page stays below it, also with a failover."""
 _ENOUGH: Final = 10
@@ -41,7 +42,8 @@ def check_every_entry_serves(facts: HealthFacts) -> Iterator[Finding]:
     if is_empty and (entry.was_never_up or _is_new_and_unvisited(facts, entry)):
         yield lacks.SiteNotUp.build_finding("nothing is deployed yet", remedy=_DEPLOY)
     elif entry.was_never_up and _has_no_app(entry) and not facts.evidence.expected.app_machines:
-        site, why = entry.seen.site, _describe_app_failure(entry, entry.machines[0])
+        site = entry.seen.site
+        why = _describe_app_failure(entry, entry.machines[0])
         text = f"your site waits for your application to answer {site.health_path} on port {site.port}"
         yield lacks.SiteNotUp.build_finding(text + (why and f". The last try{why}"))
     elif entry.was_never_up:
@@ -51,50 +53,53 @@ def check_every_entry_serves(facts: HealthFacts) -> Iterator[Finding]:
         text = "your site is down: no machine has a release"
         yield replace(failure, what=text, remedy=_DEPLOY) if is_empty and _has_no_app(entry) else failure
     else:
-        found = (_check_machine(facts, entry, each) for each in entry.machines)
-        yield from (each for each in found if each is not None)
+        findings = (_check_machine(facts, entry, machine) for machine in entry.machines)
+        yield from (finding for finding in findings if finding is not None)
 
 
 def _has_no_release(facts: HealthFacts) -> bool:
     """Whether each machine of [app] reports that it has none."""
-    reports, machines = facts.evidence.fresh_proxy_reports(), facts.evidence.expected.app_machines
-    empty = {name for name, each in reports if each.app is not None and not each.app.release and not each.app.problem}
+    reports = facts.evidence.fresh_proxy_reports()
+    machines = facts.evidence.expected.app_machines
+    empty = {
+        name for name, report in reports if report.app is not None and not report.app.release and not report.app.problem
+    }
     return bool(machines) and empty.issuperset(machines)
 
 
 def _is_new_and_unvisited(facts: HealthFacts, entry: SiteFacts) -> bool:
     """With one's own certificate and DNS, no record says whether the site was ever up.  So requests decide."""
     site = entry.seen.site
-    is_unvisited = all(each.report is not None and not each.report.requests for each in entry.machines)
+    is_unvisited = all(machine.report is not None and not machine.report.requests for machine in entry.machines)
     has_no_record = site.has_own_certificate and site.ttl_s is None
     # Only a machine's own entry knows.  A new HAProxy tells the others that its application is up.
-    has_app = any(each.app_is_up for each in entry.machines)
+    has_app = any(machine.app_is_up for machine in entry.machines)
     return has_no_record and is_rolling_out(facts) and not has_app and is_unvisited
 
 
 def _check_whole_site(entry: SiteFacts) -> Finding | None:
     health = entry.health_by_address.values()
-    if any(each.works for each in health):
+    if any(address.works for address in health):
         return None
-    fails = all(each.is_down(0.0) for each in health) if entry.is_probed else _has_only_failed_apps(entry)
+    fails = all(address.is_down(0.0) for address in health) if entry.is_probed else _has_only_failed_apps(entry)
     if not fails:
         return None
-    spare = next((e.name for e in entry.machines if e.drain is not None and e.app_is_up), None)
+    spare = next((machine.name for machine in entry.machines if machine.drain is not None and machine.app_is_up), None)
     remedy = sh(t"flightmode undrain {spare}") if spare and _has_no_app(entry) else None
-    found = lacks.SiteFails.build_finding(f"your site is down: {_describe_site_failure(entry)}", remedy=remedy)
-    if entry.is_probed and not all(each.is_down(FAILS_S) for each in health):
+    finding = lacks.SiteFails.build_finding(f"your site is down: {_describe_site_failure(entry)}", remedy=remedy)
+    if entry.is_probed and not all(address.is_down(FAILS_S) for address in health):
         text = f"your site has just stopped answering, perhaps for a restart: {_describe_site_failure(entry)}"
-        return replace(found, level=Level.WARNING, what=text, hurts=False, blinds=True)
-    return found
+        return replace(finding, level=Level.WARNING, what=text, hurts=False, blinds=True)
+    return finding
 
 
 def _has_no_app(entry: SiteFacts) -> bool:
-    apps = [app for each in entry.reports.values() for app in each.apps]
-    return bool(apps) and not any(each.is_up and not each.is_drained for each in apps)
+    apps = [app for report in entry.reports.values() for app in report.apps]
+    return bool(apps) and not any(app.is_up and not app.is_drained for app in apps)
 
 
 def _has_only_failed_apps(entry: SiteFacts) -> bool:
-    reasons = (app.evidence for each in entry.reports.values() for app in each.apps if not app.is_drained)
+    reasons = (app.evidence for report in entry.reports.values() for app in report.apps if not app.is_drained)
     return _has_no_app(entry) and NOT_CHECKED_YET not in reasons
 
 
@@ -102,10 +107,10 @@ def _describe_site_failure(entry: SiteFacts) -> str:
     """Say why no entry serves."""
     site = entry.seen.site
     if _has_no_app(entry):
-        why = next(filter(None, (_describe_app_failure(entry, each) for each in entry.machines)), "")
+        why = next(filter(None, (_describe_app_failure(entry, machine) for machine in entry.machines)), "")
         which = "every undrained machine" if entry.seen.wishes.drains else "every machine"
         return f"the application on port {site.port} fails {site.health_path} on {which}{why}"
-    failing = next((each for each in entry.health_by_address.values() if each.nodes_seeing_failure()), None)
+    failing = next((health for health in entry.health_by_address.values() if health.nodes_seeing_failure()), None)
     if failing is None:
         return "no node has probed its entries yet"
     return f"no entry answers the nodes ({failing.address}: {sanitize_remote_text(failing.failure_description)})"
@@ -122,7 +127,7 @@ def _check_machine(facts: HealthFacts, entry: SiteFacts, machine: EntryMachineFa
         text = f"the application on {machine.name} is down{_describe_app_failure(entry, machine)}"
         return _escalate_without_spare(entry, lacks.AppDown.build_finding(text, machine.name))
     for app in machine.report.apps:
-        other = next((each for each in entry.machines if each.name == app.machine), None)
+        other = next((listed for listed in entry.machines if listed.name == app.machine), None)
         if not app.is_up and other and other.report and other.app_is_up and not other.is_planned:
             text = f"the entry on {machine.name} can't reach the application on {other.name}"
             return lacks.AppDown.build_finding(text + _reason_suffix(app.evidence), machine.name)
@@ -131,8 +136,9 @@ def _check_machine(facts: HealthFacts, entry: SiteFacts, machine: EntryMachineFa
 
 def _dead_machine_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMachineFacts) -> Finding | None:
     """Judge a machine with a dead address, by whether customers are still sent there."""
-    name, is_managed = machine.name, entry.seen.site.ttl_s is not None
-    published = [each for each in machine.dead_addresses() if entry.is_in_dns(each.address) is not False]
+    name = machine.name
+    is_managed = entry.seen.site.ttl_s is not None
+    published = [health for health in machine.dead_addresses() if entry.is_in_dns(health.address) is not False]
     dead = (published or machine.dead_addresses())[0]
     text = f"the entry on {name} is down ({dead.address}: {sanitize_remote_text(dead.failure_description)})"
     if entry.in_maintenance:
@@ -140,7 +146,7 @@ def _dead_machine_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMa
         is_expected = machine.is_planned or machine.report is not None
         return None if is_expected else lacks.EntryDown.build_finding(text, name)
     if entry.seen.site.floating is not None:
-        # Customers don't use this address.  `floating_findings.py` judges theirs.
+        # Customers don't use this address.  `floating/rules/findings.py` judges theirs.
         return None if machine.is_planned else _escalate_without_spare(entry, lacks.EntryDown.build_finding(text, name))
     if not published:
         return _removed_machine_finding(entry, machine, f"{text}, and that address is out of DNS")
@@ -151,14 +157,14 @@ def _dead_machine_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMa
     if machine.is_planned:
         return None
     if machine.last is None and is_rolling_out(facts):
-        found = lacks.EntryDown.build_finding(f"{text}: it may not be installed yet", name, _PROVISION)
-        return replace(found, blinds=True)
+        finding = lacks.EntryDown.build_finding(f"{text}: it may not be installed yet", name, _PROVISION)
+        return replace(finding, blinds=True)
     return lacks.DeadAddress.build_finding(f"{text}, and no DNS provider is set up to remove it", name)
 
 
 def _removed_machine_finding(entry: SiteFacts, machine: EntryMachineFacts, text: str) -> Finding | None:
     """Judge a dead machine that has left DNS.  The end of a short TTL needs nobody's help."""
-    left_s = max(cache_time_left_s(entry.seen, each.address) for each in machine.dead_addresses())
+    left_s = max(cache_time_left_s(entry.seen, health.address) for health in machine.dead_addresses())
     if left_s > 0:
         text += f". Clients may remember it for another {humanize_duration(left_s)}"
     elif machine.is_planned:
@@ -168,11 +174,10 @@ def _removed_machine_finding(entry: SiteFacts, machine: EntryMachineFacts, text:
     return _escalate_without_spare(entry, replace(lacks.EntryDown.build_finding(text, machine.name), blinds=left_s > 0))
 
 
-_PROVISION: Final = "flightmode provision"
-
-
 def _silent_entry_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMachineFacts) -> Finding:
-    name, last, remedy = machine.name, machine.last, None
+    name = machine.name
+    last = machine.last
+    remedy = None
     if last is not None and last.ago_s <= REPORT_FRESH_S:
         text = f"HAProxy on {name} does not answer{_reason_suffix(last.report.problem)}"
         remedy = lacks.EntryDown.hint
@@ -185,8 +190,8 @@ def _silent_entry_finding(facts: HealthFacts, entry: SiteFacts, machine: EntryMa
         text = f"the entry on {name} has not reported"
     if machine.works:
         text += ". It serves customers, but may not follow a drain or get a new certificate"
-    found = replace(lacks.EntrySilent.build_finding(text, name, remedy), blinds=machine.in_dns is not False)
-    return _escalate_without_spare(entry, found) if machine.app_is_up is False else found
+    finding = replace(lacks.EntrySilent.build_finding(text, name, remedy), blinds=machine.in_dns is not False)
+    return _escalate_without_spare(entry, finding) if machine.app_is_up is False else finding
 
 
 def _escalate_without_spare(entry: SiteFacts, finding: Finding) -> Finding:
@@ -199,8 +204,8 @@ def _escalate_without_spare(entry: SiteFacts, finding: Finding) -> Finding:
 
 def _describe_app_failure(entry: SiteFacts, machine: EntryMachineFacts) -> str:
     reports = entry.reports.values() if machine.report is None else (machine.report,)
-    apps = (app for each in reports for app in each.apps if app.machine == machine.name)
-    return _reason_suffix(next((each.evidence for each in apps if not each.is_up), ""))
+    apps = (app for report in reports for app in report.apps if app.machine == machine.name)
+    return _reason_suffix(next((app.evidence for app in apps if not app.is_up), ""))
 
 
 def _reason_suffix(reason: str) -> str:
@@ -254,12 +259,13 @@ def check_drains_and_maintenance(facts: HealthFacts) -> Iterator[Finding]:
     entry = site_facts_of(facts.evidence)
     if entry is None:
         return
-    for_s, request = entry.maintenance_s, entry.seen.wishes.maintenance
+    for_s = entry.maintenance_s
+    request = entry.seen.wishes.maintenance
     if for_s is not None:
         text = f"maintenance has been on for {humanize_duration(for_s)}{_author_suffix(request.by if request else '')}"
-        found = lacks.InMaintenance.build_finding(f"{text}: customers get the maintenance page")
-        yield found if for_s < PLANNED_S else replace(found, level=Level.ALARM, hurts=True)
-    for name, drain in ((each.name, each.drain) for each in entry.machines):
+        finding = lacks.InMaintenance.build_finding(f"{text}: customers get the maintenance page")
+        yield finding if for_s < PLANNED_S else replace(finding, level=Level.ALARM, hurts=True)
+    for name, drain in ((machine.name, machine.drain) for machine in entry.machines):
         if drain is not None:
             text = f"{name} has been drained for {humanize_duration(entry.seconds_since(drain.wall_s))}"
             remedy = sh(t"flightmode undrain {name}")
@@ -282,10 +288,11 @@ def check_orders_followed(facts: HealthFacts) -> Iterator[Finding]:
     entry = site_facts_of(facts.evidence)
     if entry is None:
         return
-    seen = entry.seen
-    is_due = has_fresh_records(seen) and seen.orders_ago_s >= FOLLOWS_S
+    overview = entry.seen
+    is_due = has_fresh_records(overview) and overview.orders_ago_s >= FOLLOWS_S
     for machine in entry.machines:
-        name, report = machine.name, machine.report
+        name = machine.name
+        report = machine.report
         # HAProxy keeps showing the page if its controller has died during the maintenance.
         shows_page = machine.last is not None and machine.last.report.in_maintenance
         is_visited = machine.works and machine.in_dns is not False
@@ -295,6 +302,6 @@ def check_orders_followed(facts: HealthFacts) -> Iterator[Finding]:
         elif report is not None and report.problem:
             text = f"the entry on {name} has a problem: {sanitize_remote_text(report.problem)}"
             yield lacks.OrdersIgnored.build_finding(text, name)
-        elif report is not None and is_due and report.obeys < seen.wishes_revision:
+        elif report is not None and is_due and report.obeys < overview.wishes_revision:
             text = f"the entry on {name} does not follow the latest drains and maintenance"
             yield lacks.OrdersIgnored.build_finding(text, name)

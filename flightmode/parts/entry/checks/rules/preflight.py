@@ -45,7 +45,7 @@ class EntryPreflightFacts:
     """Why `seen` is None, or why no node took the request for a test record."""
     remedy: str = _LOOK
     trial_ids: Collection[str] | None = None
-    """The tests that began after this look did.  None: no test was wanted."""
+    """The tests that began after this `preflight` did.  None: no test was wanted."""
 
 
 def build_entry_readiness(facts: EntryPreflightFacts) -> PartReadiness:
@@ -55,42 +55,44 @@ def build_entry_readiness(facts: EntryPreflightFacts) -> PartReadiness:
 
 def run_entry_checks(facts: EntryPreflightFacts, nodes: Sequence[str], until_wall_s: float) -> list[FlightCheck]:
     """Return the lines `entry`, `dns` and `https`.  `nodes` are the database nodes."""
-    seen = facts.seen
-    if seen is None or not has_fresh_records(seen):
-        why = facts.problem if seen is None else "no node can read its records from etcd"
+    overview = facts.seen
+    if overview is None or not has_fresh_records(overview):
+        why = facts.problem if overview is None else "no node can read its records from etcd"
         return show_findings(entry=[doubt(f"the web entry can't be checked: {why}", facts.remedy)])
-    dns, https = _check_dns(facts, seen, nodes), _check_certificates(seen, until_wall_s)
-    return show_findings(entry=_check_machines(seen), dns=dns, https=https)
+    dns = _check_dns(facts, overview, nodes)
+    https = _check_certificates(overview, until_wall_s)
+    return show_findings(entry=_check_machines(overview), dns=dns, https=https)
 
 
-def _check_machines(seen: EntryOverview) -> Iterator[Finding]:
-    waits, told = [each for each in list_readiness_waits(seen) if each.topic != "certificate"], set[str]()
+def _check_machines(overview: EntryOverview) -> Iterator[Finding]:
+    waits = [wait for wait in list_readiness_waits(overview) if wait.topic != "certificate"]
+    reported = set[str]()
     if not waits:
-        yield confirm(f"the entries on {', '.join(x.name for x in seen.site.machines)} all serve")
-    for each in waits:
-        if each.topic != "wish" and each.machine not in told:
-            told.add(each.machine)
-            yield doubt(each.text, _LOOK, each.machine or None)
+        yield confirm(f"the entries on {', '.join(machine.name for machine in overview.site.machines)} all serve")
+    for wait in waits:
+        if wait.topic != "wish" and wait.machine not in reported:
+            reported.add(wait.machine)
+            yield doubt(wait.text, _LOOK, wait.machine or None)
 
 
-def _check_dns(facts: EntryPreflightFacts, seen: EntryOverview, nodes: Sequence[str]) -> Iterator[Finding]:
-    site = seen.site
+def _check_dns(facts: EntryPreflightFacts, overview: EntryOverview, nodes: Sequence[str]) -> Iterator[Finding]:
+    site = overview.site
     if site.floating is not None or site.ttl_s is None:
         return
-    trials = {each.node: each for each in seen.trials if each.id in (facts.trial_ids or ())}
-    ttl_s = max([longest_ttl_s(seen), *(each.ttl_s or 0 for each in trials.values())])
+    trials = {trial.node: trial for trial in overview.trials if trial.id in (facts.trial_ids or ())}
+    ttl_s = max([longest_ttl_s(overview), *(trial.ttl_s or 0 for trial in trials.values())])
     what = "entry.dns.ttl_s is" if ttl_s == site.ttl_s else "your provider serves a TTL of"
-    if ttl_s != site.ttl_s and ttl_s == ceil(old_ttl_left_s(seen)):
+    if ttl_s != site.ttl_s and ttl_s == ceil(old_ttl_left_s(overview)):
         what = "an earlier, longer TTL lasts another"
-    found = judge_ttl(what, ttl_s)
-    yield replace(found, remedy=found.remedy and _PAGE)
+    finding = judge_ttl(what, ttl_s)
+    yield replace(finding, remedy=finding.remedy and _PAGE)
     if facts.trial_ids is None:
         return
     if not facts.trial_ids:
         yield doubt(f"no test record was written: {facts.problem}", facts.remedy)
         return
     yield from (_check_dns_trial(node, trials.get(node)) for node in nodes)
-    yield from map(_check_failover_trial, list_results(seen.dns, trials.values()))
+    yield from map(_check_failover_trial, list_results(overview.dns, trials.values()))
 
 
 def _check_failover_trial(trial: FailoverTrial) -> Finding:
@@ -123,23 +125,25 @@ def _check_dns_trial(node: str, trial: DnsProviderTrial | None) -> Finding:
     return confirm(text) if has_arrived else doubt(text, _PAGE)
 
 
-def _check_certificates(seen: EntryOverview, until_wall_s: float) -> Iterator[Finding]:
-    living = classify_entries(seen).living
-    if seen.certificate.problem and not seen.site.has_own_certificate:
-        yield from check_renewal(SiteFacts(seen))
-    first_s = min((each.ends_wall_s or 0.0 for each in living.values()), default=None)
+def _check_certificates(overview: EntryOverview, until_wall_s: float) -> Iterator[Finding]:
+    living = classify_entries(overview).living
+    if overview.certificate.problem and not overview.site.has_own_certificate:
+        yield from check_renewal(SiteFacts(overview))
+    first_s = min((report.ends_wall_s or 0.0 for report in living.values()), default=None)
     if first_s is None:
         yield doubt("no entry reports its certificate", _LOOK)
-    elif invalid := [text for each in living.values() if (text := describe_invalid_cert(each, seen.wall_s))]:
+    elif invalid := [text for report in living.values() if (text := describe_invalid_cert(report, overview.wall_s))]:
         yield doubt(f"{invalid[0]} for your site", _LOOK)
-    elif are_renewals_working(SiteFacts(seen), first_s):
-        yield confirm(f"the site's certificate {describe_expiry(first_s - seen.wall_s)}, and is renewed before that")
+    elif are_renewals_working(SiteFacts(overview), first_s):
+        yield confirm(
+            f"the site's certificate {describe_expiry(first_s - overview.wall_s)}, and is renewed before that"
+        )
     else:
-        times = ReportedFacts(wall_s=seen.wall_s, until_wall_s=until_wall_s)
-        found = judge_date(SiteExpires, "the site's certificate", first_s, None, times)
-        yield replace(found, remedy=found.remedy and _PAGE)
-    for name, each in living.items():
-        if each.peer_ends_wall_s is not None:
-            found = judge_certificate(f"the entry on {name}", each.peer_ends_wall_s, seen.wall_s, until_wall_s)
-            if not (found.level == Level.OK or found.can_wait):
-                yield found
+        times = ReportedFacts(wall_s=overview.wall_s, until_wall_s=until_wall_s)
+        finding = judge_date(SiteExpires, "the site's certificate", first_s, None, times)
+        yield replace(finding, remedy=finding.remedy and _PAGE)
+    for name, report in living.items():
+        if report.peer_ends_wall_s is not None:
+            finding = judge_certificate(f"the entry on {name}", report.peer_ends_wall_s, overview.wall_s, until_wall_s)
+            if not (finding.level == Level.OK or finding.can_wait):
+                yield finding

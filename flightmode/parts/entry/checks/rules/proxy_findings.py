@@ -20,20 +20,20 @@ _OF_PROXIES: Final = _OF_CLIENTS | {lacks.ProxySilent.code, lacks.CustomersUnsee
 def soften_bypassed_findings(facts: HealthFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield the findings, but none that claims harm where no customer gets."""
     entry = site_facts_of(facts.evidence)
-    machines = {} if entry is None else {each.name: each for each in entry.machines}
-    for each in findings:
-        machine = machines.get(each.node or "") if each.code in _OF_PROXIES else None
+    machines = {} if entry is None else {listed.name: listed for listed in entry.machines}
+    for finding in findings:
+        machine = machines.get(finding.node or "") if finding.code in _OF_PROXIES else None
         if entry is None or machine is None:
-            yield each
+            yield finding
         elif entry.in_maintenance:
             continue
         elif entry.is_bypassed(machine):
             # If the whole machine is away, its drain or its dead entry is the finding.
             if machine.report is not None and not machine.is_planned:
-                text = f"{each.what}. No customer's request goes to {machine.name} now"
-                yield replace(each, level=Level.WARNING, what=text, hurts=False, blinds=False)
-        elif entry.just_left_maintenance and each.code in _OF_CLIENTS:
-            text = f"{each.what}. This may be from the maintenance, which has just ended"
-            yield replace(each, level=Level.WARNING, what=text, hurts=False, blinds=True)
+                text = f"{finding.what}. No customer's request goes to {machine.name} now"
+                yield replace(finding, level=Level.WARNING, what=text, hurts=False, blinds=False)
+        elif entry.just_left_maintenance and finding.code in _OF_CLIENTS:
+            text = f"{finding.what}. This may be from the maintenance, which has just ended"
+            yield replace(finding, level=Level.WARNING, what=text, hurts=False, blinds=True)
         else:
-            yield each
+            yield finding

@@ -73,7 +73,8 @@ class ReloadingDnsProvider:
             raise DnsSettingsInvalid(wrong.message) from None
         except OSError as wrong:
             raise DnsSettingsInvalid(f"{self.secret} can't be read: {wrong.strerror}") from None
-        name, url = self.settings.provider, self.settings.api_url
+        name = self.settings.provider
+        url = self.settings.api_url
         zones = tuple(map(normalize_domain, self.settings.zones))
         # The next three APIs answer a change at once.  A lost request must not hold up a failover for long.
         deadlines_s = (self.deadline_s, self.deadline_s)

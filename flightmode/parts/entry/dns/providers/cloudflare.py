@@ -16,7 +16,7 @@ _AUTO_S: Final = 300
 
 
 class CloudflareApi:
-    """The `Api` of Cloudflare."""
+    """The `DnsProviderApi` of Cloudflare."""
 
     def __init__(self, token: str, url: str | None = None) -> None:
         self._rest = DnsRestClient("Cloudflare", url or URL, token)
@@ -25,45 +25,52 @@ class CloudflareApi:
 
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         spellings = _idna_spellings(place.zone)
-        zones = [one for each in spellings for one in await self._fetch_all_pages("/zones", {"name": each})]
+        zones = [
+            candidate
+            for spelling in spellings
+            for candidate in await self._fetch_all_pages("/zones", {"name": spelling})
+        ]
         # A zone that has moved between accounts is listed twice.
-        zones.sort(key=lambda each: each["status"] != "active")
-        zone = next((each for each in zones if each["name"] in spellings), None)
+        zones.sort(key=lambda candidate: candidate["status"] != "active")
+        zone = next((candidate for candidate in zones if candidate["name"] in spellings), None)
         if zone is None:
             raise DnsRefused(f"Cloudflare shows this token no zone {place.zone}")
-        path = self._paths[place.zone] = f"/zones/{zone['id']}/dns_records"
+        path = f"/zones/{zone['id']}/dns_records"
+        self._paths[place.zone] = path
         listed = await self._fetch_all_pages(path, {"name.exact": place.name})
         spellings = _idna_spellings(place.name)
-        return [_parse_record(path, each) for each in listed if each["name"].lower() in spellings]
+        return [_parse_record(path, record) for record in listed if record["name"].lower() in spellings]
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if ttl_s == _AUTO:
             raise DnsRefused("Cloudflare takes a TTL of 1 for 300 s: set entry.dns.ttl_s = 60")
         if value is not None:
-            is_proxied = place.kind != "TXT" and any(each.is_proxied for each in found)
+            is_proxied = place.kind != "TXT" and any(other.is_proxied for other in existing)
             record = {"type": place.kind, "name": place.name, "content": to_zone_file_value(place.kind, value)}
             rest = {"ttl": _AUTO if is_proxied else ttl_s, "proxied": is_proxied}
             yield self._send_request("POST", self._paths[place.zone], record | rest)
-        for each in found:
-            if each.kind == place.kind and each.ttl_s not in (None, ttl_s):
-                yield self._send_request("PATCH", each.handle, {"ttl": ttl_s})
+        for other in existing:
+            if other.kind == place.kind and other.ttl_s not in (None, ttl_s):
+                yield self._send_request("PATCH", other.handle, {"ttl": ttl_s})
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
         # One proxied address makes the whole name proxied.  The name must stay so without it.
-        if any(each.is_proxied for each in doomed):
-            for each in found:
-                if each.kind in ("A", "AAAA") and not each.is_proxied:
-                    yield self._send_request("PATCH", each.handle, {"ttl": _AUTO, "proxied": True})
-        yield from (self._send_request("DELETE", each.handle) for each in doomed)
+        if any(record.is_proxied for record in doomed):
+            for record in existing:
+                if record.kind in ("A", "AAAA") and not record.is_proxied:
+                    yield self._send_request("PATCH", record.handle, {"ttl": _AUTO, "proxied": True})
+        yield from (self._send_request("DELETE", record.handle) for record in doomed)
 
     async def _fetch_all_pages(self, path: str, query: Mapping[str, str]) -> list[Any]:
-        found = []
+        items = []
         for page in count(1):
             answer = await self._send_request("GET", path, query={**query, "page": page, "per_page": 50})
-            found += answer["result"]
+            items += answer["result"]
             if page >= answer["result_info"]["total_pages"]:
                 break
-        return found
+        return items
 
     async def _send_request(
         self, method: str, path: str, body: object = None, query: Mapping[str, Any] | None = None
@@ -77,7 +84,7 @@ class CloudflareApi:
 
 def _idna_spellings(name: str) -> list[str]:
     """Return the name in Unicode too, because Cloudflare lists international zones that way."""
-    labels = (each[4:].encode().decode("punycode") if each.startswith("xn--") else each for each in name.split("."))
+    labels = (label[4:].encode().decode("punycode") if label.startswith("xn--") else label for label in name.split("."))
     return sorted({name, ".".join(labels)})
 
 

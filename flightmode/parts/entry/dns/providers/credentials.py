@@ -14,13 +14,13 @@ TOKEN: Final = "auth_token"
 OWN: Final = ("rfc2136", "cloudflare", "linode")
 """The providers that don't use dns-lexicon."""
 TESTED: Final = (*OWN, "hetzner", "digitalocean", "route53", "vultr", "scaleway")
-"""The providers that the contract suite holds.  The library's others get a warning."""
+"""The providers that the contract suite tests.  The library's others get a warning."""
 _UNFIT: Final = ("auto", "localzone", "ddns", "duckdns")
 """They guess the provider, edit a local file, are `rfc2136`, or hold one address."""
 _SWEEPING: Final = ("flexibleengine", "godaddy", "joker", "namecheap", "online", "sakuracloud", "valuedomain")
 """For one change, the library deletes all values of the name, or writes other names again."""
 _BEARERS: Final = ("cloudflare", "linode", "hetzner", "digitalocean")
-_ALGORITHMS: Final = tuple(f"hmac-sha{each}" for each in (1, 224, 256, 384, 512))
+_ALGORITHMS: Final = tuple(f"hmac-sha{bits}" for bits in (1, 224, 256, 384, 512))
 _AWS: Final = {"aws_access_key_id": "auth_access_key", "aws_secret_access_key": "auth_access_secret"}
 _OPTION: Final = re.compile(r"(?:export\s+|--)?([A-Za-z][\w-]*)\s*=\s*([^=].*)")
 _LABELS: Final = r"[\w-]{1,63}(\.[\w-]{1,63})*\.?"
@@ -61,7 +61,7 @@ def parse_token(provider: str, text: str) -> str:
 
 def parse_options(provider: str, text: str) -> dict[str, str]:
     """Read a bare token, or `key=value` lines with the option names of dns-lexicon."""
-    lines = [(n, line) for n, line in _numbered_lines(text) if not re.fullmatch(r"#.*|\[.*\]", line)]
+    lines = [(number, line) for number, line in _numbered_lines(text) if not re.fullmatch(r"#.*|\[.*\]", line)]
     if not lines:
         raise _invalid_secret_error("is empty")
     options: dict[str, str] = {}
@@ -69,9 +69,11 @@ def parse_options(provider: str, text: str) -> dict[str, str]:
         # A token in base64 may end with "=", like an option that has lost its value.
         if match := _OPTION.fullmatch(f"{line} " if line.startswith("auth_") else line):
             key = match[1].lower().replace("-", "_").removeprefix(f"lexicon_{provider}_")
-            key, value = _AWS.get(key, key), _strip_quotes(match[2].strip())
+            key = _AWS.get(key, key)
+            value = _strip_quotes(match[2].strip())
         elif len(lines) == 1:
-            key, value = TOKEN, _strip_quotes(line).removeprefix("Bearer ")
+            key = TOKEN
+            value = _strip_quotes(line).removeprefix("Bearer ")
         else:
             raise _invalid_secret_error(f"must be one token, or key=value lines, but line {number} is neither")
         if key in options:
@@ -89,7 +91,7 @@ def parse_tsig_key(text: str) -> TsigKey:
     # keymgr prints the short form as a comment.  Somebody may have copied only that line.
     short = _strip_quotes(body or text.strip("\ufeff# \t\r\n")).split(":")
     if len(short) == 3 and "\n" not in body:
-        algorithm, name, secret = (each.strip() for each in short)
+        algorithm, name, secret = (part.strip() for part in short)
     else:
         algorithm = _find_single_match(r"(?m)(?:^|[{;]\s*)algorithm[: \t]+\"?([\w.-]+)", body)
         name = _find_single_match(r"(?m)^(?:key[ \t]+|(?:-[ \t]*)?id:[ \t]*)\"?([^\s\"{]+)", body)
@@ -110,12 +112,15 @@ def parse_tsig_key(text: str) -> TsigKey:
 
 def mask_secrets(text: str, secrets: Iterable[str]) -> str:
     """Make a provider's own words fit for a message: one short line without the credentials."""
-    for each in sorted(secrets, key=len, reverse=True):
+    for secret in sorted(secrets, key=len, reverse=True):
         # Short values, like "true", are options.  A URL may have escaped any other character.
-        if len(each) > 5:
-            signs = (c if c.isalnum() else f"(?:{re.escape(c)}|%{ord(c):02x})" for c in each)
+        if len(secret) > 5:
+            signs = (
+                character if character.isalnum() else f"(?:{re.escape(character)}|%{ord(character):02x})"
+                for character in secret
+            )
             text = re.sub("".join(signs), "***", text, flags=re.IGNORECASE)
-    return " ".join("".join(c if c.isprintable() else " " for c in text).split())[:200]
+    return " ".join("".join(character if character.isprintable() else " " for character in text).split())[:200]
 
 
 def _check_required_options(provider: str, options: Mapping[str, str]) -> None:
@@ -145,7 +150,7 @@ def _lexicon_options(provider: str) -> Collection[str]:
             f'entry.dns.provider: "{provider}" is not supported, because dns-lexicon could change '
             "your other records there: move the zone to another DNS provider"
         )
-    known = [each for each in discovery.find_providers() if each not in _UNFIT]
+    known = [name for name in discovery.find_providers() if name not in _UNFIT]
     if provider not in known:
         close = get_close_matches(provider.lower(), [*OWN, *known], n=1, cutoff=0.8)
         advice = f'write "{close[0]}"' if close else f"use one of {', '.join(TESTED)}"
@@ -173,12 +178,12 @@ def _is_printable_token(value: str) -> bool:
 
 
 def _find_single_match(pattern: str, text: str) -> str:
-    found = re.findall(pattern, text)
-    if len(found) != 1:
+    matches = re.findall(pattern, text)
+    if len(matches) != 1:
         raise _invalid_secret_error(
             "must hold one TSIG key, as `tsig-keygen` or `keymgr -t` prints it, or as algorithm:name:secret"
         )
-    return str(found[0])
+    return str(matches[0])
 
 
 def _invalid_secret_error(what: str) -> DnsSettingsInvalid:

@@ -1,4 +1,4 @@
-"""Drives the providers of dns-lexicon, and works round their faults.  All calls block.
+"""Drives the providers of dns-lexicon, and works around their faults.  All calls block.
 
 It does not use the library's `Client`, which downloads a suffix list or asks a resolver to find the
 zone.  The settings name the zone.
@@ -27,14 +27,15 @@ _HETZNER_BUSY: Final = ("locked", "conflict")
 
 
 class LexiconApi:
-    """The `Api` of any provider, by the library's common calls alone.
+    """The `DnsProviderApi` of any provider, by the library's common calls alone.
 
     At some providers, `update_record` replaces all values of a name by one.  So this class never
     changes the TTL of a record that exists, and reports none.
     """
 
     def __init__(self, name: str, options: Mapping[str, str], zone: str, url: str | None, ttl_s: int) -> None:
-        self._name, self._secrets = name, tuple(options.values())
+        self._name = name
+        self._secrets = tuple(options.values())
         self._settings: dict[str, Any] = {"provider_name": name, "domain": zone, name: {**options}}
         # Some providers write the remaining values again when one is removed.
         self._settings["ttl"] = ttl_s
@@ -46,26 +47,28 @@ class LexiconApi:
         # The providers spell the apex in many ways, and their filters often miss it.
         kinds, name = ((place.kind, "CNAME"), place.name) if place.label else ((place.kind,), None)
         return [
-            DnsRecord(each["type"], each["content"], None)
+            DnsRecord(record["type"], record["content"], None)
             for kind in kinds
-            for each in await self._call_library(self._provider.list_records, kind, name)
-            if _is_same_name(place, each["name"])
+            for record in await self._call_library(self._provider.list_records, kind, name)
+            if _is_same_name(place, record["name"])
         ]
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if value is not None:
             self._settings["ttl"] = ttl_s
-            wanted = {*build_record_set(place, found).values, value}
+            wanted = {*build_record_set(place, existing).values, value}
             yield self._change_and_verify(self._create_record, place, [value], wanted)
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
-        wanted = set(build_record_set(place, found).values) - {doomed[0].value}
-        yield self._change_and_verify(self._delete_record, place, sorted({each.content for each in doomed}), wanted)
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
+        wanted = set(build_record_set(place, existing).values) - {doomed[0].value}
+        yield self._change_and_verify(self._delete_record, place, sorted({record.content for record in doomed}), wanted)
 
     def _create_record(self, place: RecordLocation, content: str) -> None:
         # For the apex, the library sends an empty label.  A provider that lists "@" wants that.
-        listed = () if place.label else (e["name"] for e in self._provider.list_records())
-        wants_at = any(each.startswith("@.") and _is_same_name(place, each) for each in listed)
+        listed = () if place.label else (record["name"] for record in self._provider.list_records())
+        wants_at = any(listed_name.startswith("@.") and _is_same_name(place, listed_name) for listed_name in listed)
         # easyDNS lists "@" too, but the library hides that.
         wants_at |= self._name == "easydns" and not place.label
         name = f"@.{place.name}" if wants_at else place.name
@@ -74,25 +77,25 @@ class LexiconApi:
     def _delete_record(self, place: RecordLocation, content: str) -> None:
         """Delete by an exact filter, or by an ID that nothing else has.  Never at another name."""
 
-        def is_own(each: Mapping[str, Any]) -> bool:
-            return each["type"] == place.kind and _is_same_name(place, each["name"])
+        def is_own(record: Mapping[str, Any]) -> bool:
+            return record["type"] == place.kind and _is_same_name(place, record["name"])
 
-        def is_doomed(each: Mapping[str, Any]) -> bool:
-            return is_own(each) and each["content"] == content
+        def is_doomed(record: Mapping[str, Any]) -> bool:
+            return is_own(record) and record["content"] == content
 
         # A filter may find the apex only in the library's own spelling.  It may also match longer
         # names, or any name for the apex.
         fitting = None
         for name in (place.name,) if place.label else (place.name, f".{place.name}", f"@.{place.name}"):
-            hit = self._provider.list_records(place.kind, name, content)
-            if hit and all(map(is_doomed, hit)):
+            matches = self._provider.list_records(place.kind, name, content)
+            if matches and all(map(is_doomed, matches)):
                 self._provider.delete_record(None, place.kind, name, content)
                 return
-            fitting = name if hit and all(map(is_own, hit)) else fitting
+            fitting = name if matches and all(map(is_own, matches)) else fitting
         # Some providers give one ID to all values of a name, or even to all its types.
         listed = self._provider.list_records()
-        others = {each.get("id") for each in listed if not is_doomed(each)}
-        ids = {each.get("id") for each in listed if is_doomed(each)} - others - {None, ""}
+        others = {record.get("id") for record in listed if not is_doomed(record)}
+        ids = {record.get("id") for record in listed if is_doomed(record)} - others - {None, ""}
         for id in ids or ([None] if fitting else []):
             self._provider.delete_record(id, place.kind, fitting or place.name, content)
 
@@ -103,13 +106,13 @@ class LexiconApi:
         try:
             for content in contents:
                 await self._call_library(call, place, content)
-            now = set(build_record_set(place, await self.find_records(place)).values)
-            for value in sorted(wanted - now - set(contents)):
+            current = set(build_record_set(place, await self.find_records(place)).values)
+            for value in sorted(wanted - current - set(contents)):
                 await self._call_library(self._create_record, place, value)
         except DnsRefused as refusal:
             # One call of the library may make several requests, so the outcome is unknown.
             raise DnsError(refusal.message) from None
-        if now != wanted:
+        if current != wanted:
             raise DnsError(
                 f"{self._name} has not changed exactly one {place.kind} record of {place.name}: "
                 "check the records at the provider"
@@ -118,7 +121,7 @@ class LexiconApi:
     def _open_provider(self, url: str | None) -> Any:
         provider = self._build_provider(load_provider_module(self._name).Provider)
         if url is not None:
-            key = next((e for e in ("api_endpoint", "endpoint") if hasattr(provider, e)), None)
+            key = next((attribute for attribute in ("api_endpoint", "endpoint") if hasattr(provider, attribute)), None)
             if key is None:
                 raise DnsSettingsInvalid(f"entry.dns.api_url can't be set for {self._name}")
             setattr(provider, key, f"{url}/" if getattr(provider, key).endswith("/") else url)
@@ -141,22 +144,22 @@ class LexiconApi:
             raise self._to_dns_error(failure) from None
 
     def _to_dns_error(self, failure: BaseException) -> DnsError:
-        for each in (failure, failure.__cause__):
-            if isinstance(each, requests.HTTPError) and each.response is not None:
-                reply = each.response
+        for cause in (failure, failure.__cause__):
+            if isinstance(cause, requests.HTTPError) and cause.response is not None:
+                reply = cause.response
                 return error_for_http_status(self._name, reply.status_code, reply.text, self._secrets)
         if isinstance(failure, requests.RequestException):
             # Its text has the URL, and some providers put the credentials there.
             return DnsError(f"the request to {self._name} has failed ({type(failure).__name__})")
-        said = mask_secrets(str(failure), self._secrets) or type(failure).__name__
+        detail = mask_secrets(str(failure), self._secrets) or type(failure).__name__
         if isinstance(failure, AuthenticationError):
             zone = self._settings["domain"]
-            return DnsRefused(f"{self._name} refuses the secret `dns`, or lacks {zone}: {said}")
-        return DnsError(f"{self._name} has failed: {said}")
+            return DnsRefused(f"{self._name} refuses the secret `dns`, or lacks {zone}: {detail}")
+        return DnsError(f"{self._name} has failed: {detail}")
 
 
 class DigitalOceanApi(LexiconApi):
-    """The `Api` of DigitalOcean."""
+    """The `DnsProviderApi` of DigitalOcean."""
 
     def _open_provider(self, url: str | None) -> Any:
         provider = super()._open_provider(url)
@@ -167,25 +170,27 @@ class DigitalOceanApi(LexiconApi):
 
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         return [
-            DnsRecord(each["type"], each["content"], each["ttl"], each["id"])
-            for each in await self._call_library(self._provider.list_records)
-            if _is_same_name(place, each["name"])
+            DnsRecord(record["type"], record["content"], record["ttl"], record["id"])
+            for record in await self._call_library(self._provider.list_records)
+            if _is_same_name(place, record["name"])
         ]
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         self._settings["ttl"] = ttl_s
         if value is not None:
             yield self._call_library(self._provider.create_record, place.kind, place.label or "@", value)
-        for each in found:
-            if each.kind == place.kind and each.ttl_s != ttl_s:
-                yield self._call_library(self._provider.update_record, each.handle, place.kind)
+        for record in existing:
+            if record.kind == place.kind and record.ttl_s != ttl_s:
+                yield self._call_library(self._provider.update_record, record.handle, place.kind)
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
-        return (self._call_library(self._provider.delete_record, each.handle) for each in doomed)
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
+        return (self._call_library(self._provider.delete_record, record.handle) for record in doomed)
 
 
 class HetznerApi(LexiconApi):
-    """The `Api` of Hetzner's cloud.  A name and type has one TTL, and a change is an action."""
+    """The `DnsProviderApi` of Hetzner's cloud.  A name and type has one TTL, and a change is an action."""
 
     def _open_provider(self, url: str | None) -> Any:
         provider = self._build_provider(load_provider_module("hetzner").HetznerCloud)
@@ -196,23 +201,27 @@ class HetznerApi(LexiconApi):
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         listed = await self._call_library(self._provider.list_records, None, place.label or "@")
         default_s = None
-        if any(each["ttl"] is None for each in listed):
+        if any(record["ttl"] is None for record in listed):
             default_s = (await self._call_library(self._provider._fetch_zone, place.zone))["ttl"]
-        return [DnsRecord(each["type"], each["content"], each["ttl"] or default_s, each["ttl"]) for each in listed]
+        return [
+            DnsRecord(record["type"], record["content"], record["ttl"] or default_s, record["ttl"]) for record in listed
+        ]
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if ttl_s < _HETZNER_LOWEST_S:
             raise DnsRefused("Hetzner's lowest TTL is 60 s: set entry.dns.ttl_s = 60")
         # The API refuses a new value with another TTL, and the library can't change that of two.
-        if any(each.kind == place.kind and each.handle != ttl_s for each in found):
+        if any(record.kind == place.kind and record.handle != ttl_s for record in existing):
             yield self._run_action(place, "change_ttl", {"ttl": ttl_s})
         if value is not None:
             records = self._provider._records_from(place.kind, value)
             yield self._run_action(place, "add_records", {"ttl": ttl_s, "records": records})
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
-        for each in doomed:
-            records = self._provider._records_from(place.kind, each.content)
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
+        for record in doomed:
+            records = self._provider._records_from(place.kind, record.content)
             yield self._run_action(place, "remove_records", {"records": records})
 
     async def _run_action(self, place: RecordLocation, action: str, body: object) -> None:

@@ -35,7 +35,7 @@ def main() -> None:
     # The signal ends this process at the deadline, even if the steward is frozen or dead.
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     signal.setitimer(signal.ITIMER_REAL, max(call["ends_s"] - time.monotonic(), 1e-6))
-    for name in [each for each in os.environ if each.startswith(("AWS_", "LEXICON_"))]:
+    for name in [variable for variable in os.environ if variable.startswith(("AWS_", "LEXICON_"))]:
         del os.environ[name]
     try:
         with redirect_stdout(sys.stderr):
@@ -46,7 +46,8 @@ def main() -> None:
 
 
 async def _handle_call(call: Mapping[str, Any]) -> dict[str, Any]:
-    name, zones = call["provider"], tuple(call["zones"])
+    name = call["provider"]
+    zones = tuple(call["zones"])
     before = DnsRecordSet(call["name"], call["kind"], tuple(call["values"]))
     zone = locate_in_zone(zones, before.name, before.kind).zone
     check_credentials(name, call["secret"])

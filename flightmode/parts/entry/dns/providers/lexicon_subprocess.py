@@ -18,12 +18,12 @@ from flightmode.parts.entry.dns.providers.safety_wrapper import deadline_error
 from flightmode.process.python_module import module_argv
 
 _PROGRAM: Final = "flightmode.parts.entry.dns.providers.lexicon_child"
-_ERRORS: Final = {each.code: each for each in (DnsRefused, DnsChanged, DnsSettingsInvalid)}
+_ERRORS: Final = {error.code: error for error in (DnsRefused, DnsChanged, DnsSettingsInvalid)}
 
 
 @dataclass(frozen=True, slots=True)
 class LexiconProvider:
-    """A `Provider` of dns-lexicon."""
+    """A `DnsProvider` of dns-lexicon."""
 
     provider: str
     secret: str = field(repr=False)
@@ -35,8 +35,8 @@ class LexiconProvider:
     change_deadline_s: float = CHANGE_DEADLINE_S
 
     async def read_records(self, name: str, kind: str) -> DnsRecordSet:
-        found = await self._call_child("read", DnsRecordSet(name, kind))
-        return DnsRecordSet(name, kind, tuple(found["values"]), found["ttl_s"])
+        answer = await self._call_child("read", DnsRecordSet(name, kind))
+        return DnsRecordSet(name, kind, tuple(answer["values"]), answer["ttl_s"])
 
     async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         await self._call_child("add", before, value=value, ttl_s=ttl_s)
@@ -49,7 +49,8 @@ class LexiconProvider:
         ends_s = time.monotonic() + within_s
         call = asdict(before) | asdict(self) | more | {"verb": verb, "ends_s": ends_s}
         # The credentials go to its standard input: all users can read a command line.
-        argv, given = module_argv(_PROGRAM), json.dumps(call).encode()
+        argv = module_argv(_PROGRAM)
+        given = json.dumps(call).encode()
         try:
             ended = await process.run_program(argv, os.environ, within_s=within_s, given=given)
         except TimeoutError:

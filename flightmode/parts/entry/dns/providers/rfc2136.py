@@ -18,7 +18,7 @@ from flightmode.parts.entry.dns.tcp_exchange import exchange_message, extract_re
 
 @dataclass(frozen=True, slots=True)
 class Rfc2136Api:
-    """The `Api` of a primary name server, such as Knot, BIND or PowerDNS."""
+    """The `DnsProviderApi` of a primary name server, such as Knot, BIND or PowerDNS."""
 
     server: str
     port: int
@@ -26,27 +26,30 @@ class Rfc2136Api:
 
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         query = dns.message.make_query(place.name, place.kind, flags=0)
-        found = extract_records(await self._send_signed(query), place, self.server)
-        if not found:
+        records = extract_records(await self._send_signed(query), place, self.server)
+        if not records:
             return ()
         # An answer from a wildcard looks like the name's own records.  A prerequisite can tell.
         update = dns.update.UpdateMessage(place.zone)
         update.present(dns.name.from_text(place.name))
-        return found if await self._try_update(update, place) else ()
+        return records if await self._try_update(update, place) else ()
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
-        name, update = dns.name.from_text(place.name), _build_conditional_update(place, found)
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+        name = dns.name.from_text(place.name)
+        update = _build_conditional_update(place, existing)
         # Servers differ in what they do with a new TTL for a record that they have.
         update.delete(name, place.kind)
-        for each in found:
-            update.add(name, ttl_s, each.handle)
+        for record in existing:
+            update.add(name, ttl_s, record.handle)
         if value is not None:
             update.add(name, ttl_s, place.kind, to_zone_file_value(place.kind, value))
         yield self._apply_update(update, place)
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
-        update = _build_conditional_update(place, found)
-        update.delete(dns.name.from_text(place.name), *(each.handle for each in doomed))
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
+        update = _build_conditional_update(place, existing)
+        update.delete(dns.name.from_text(place.name), *(record.handle for record in doomed))
         yield self._apply_update(update, place)
 
     async def _apply_update(self, update: dns.update.UpdateMessage, place: RecordLocation) -> None:
@@ -59,8 +62,8 @@ class Rfc2136Api:
         if code in (dns.rcode.NXDOMAIN, dns.rcode.NXRRSET, dns.rcode.YXRRSET):
             return False
         if code != dns.rcode.NOERROR:
-            said = dns.rcode.to_text(code)
-            raise DnsError(f"the DNS server {self.server} answers {said} for {place.name}")
+            code_name = dns.rcode.to_text(code)
+            raise DnsError(f"the DNS server {self.server} answers {code_name} for {place.name}")
         return True
 
     async def _send_signed(self, message: dns.message.Message) -> dns.message.Message:
@@ -68,11 +71,12 @@ class Rfc2136Api:
         return await exchange_message(message, self.server, self.port)
 
 
-def _build_conditional_update(place: RecordLocation, found: Sequence[DnsRecord]) -> dns.update.UpdateMessage:
+def _build_conditional_update(place: RecordLocation, existing: Sequence[DnsRecord]) -> dns.update.UpdateMessage:
     """Begin an update that the server only applies while it has exactly these records."""
-    name, update = dns.name.from_text(place.name), dns.update.UpdateMessage(place.zone)
-    if found:
-        update.present(name, *(each.handle for each in found))
+    name = dns.name.from_text(place.name)
+    update = dns.update.UpdateMessage(place.zone)
+    if existing:
+        update.present(name, *(record.handle for record in existing))
     else:
         update.absent(name, place.kind)
         # Beside a CNAME, a server would drop the new record and report success.

@@ -1,4 +1,4 @@
-"""What all providers share: the deadline, and a fresh look at the records before each change."""
+"""What all providers share: the deadline, and a fresh read of the records before each change."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
@@ -17,21 +17,23 @@ Steps = Iterable[Awaitable[object]]
 
 
 class DnsProviderApi(Protocol):
-    """One provider's requests.  `found` is what `find_records` has just returned."""
+    """One provider's requests.  `existing` is what `find_records` has just returned."""
 
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         """Return the name's records of that type, and its CNAME.  Other types may be among them."""
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         """Add the value, unless it is None, and give all values this TTL."""
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
         """Remove the records that hold one value."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckedDnsProvider:
-    """A `Provider` made of an `DnsProviderApi`."""
+    """A `DnsProvider` made of a `DnsProviderApi`."""
 
     api: DnsProviderApi
     zones: tuple[str, ...]
@@ -46,17 +48,17 @@ class CheckedDnsProvider:
     async def add_record(self, before: DnsRecordSet, value: str, ttl_s: int) -> None:
         place = locate_in_zone(self.zones, before.name, before.kind)
         async with self._deadline_guard(self.change_deadline_s):
-            found = await self._find_unless_cname(place)
-            now = _require_expected_values(before, build_record_set(place, found), {*before.values, value})
-            await _run_steps(self.api.add_value(place, found, None if value in now else value, ttl_s))
+            existing = await self._find_unless_cname(place)
+            current = _require_expected_values(before, build_record_set(place, existing), {*before.values, value})
+            await _run_steps(self.api.add_value(place, existing, None if value in current else value, ttl_s))
 
     async def remove_record(self, before: DnsRecordSet, value: str) -> None:
         place = locate_in_zone(self.zones, before.name, before.kind)
         async with self._deadline_guard(self.change_deadline_s):
-            found = await self._find_unless_cname(place)
-            if value in _require_expected_values(before, build_record_set(place, found), {*before.values} - {value}):
-                doomed = [each for each in found if each.kind == place.kind and each.value == value]
-                await _run_steps(self.api.remove_records(place, found, doomed))
+            existing = await self._find_unless_cname(place)
+            if value in _require_expected_values(before, build_record_set(place, existing), {*before.values} - {value}):
+                doomed = [record for record in existing if record.kind == place.kind and record.value == value]
+                await _run_steps(self.api.remove_records(place, existing, doomed))
                 await self._check_removal(place, value)
 
     async def _check_removal(self, place: RecordLocation, value: str) -> None:
@@ -69,8 +71,8 @@ class CheckedDnsProvider:
             raise DnsError(f"the provider accepts the removal of {value}, but still lists it")
 
     async def _find_unless_cname(self, place: RecordLocation) -> Sequence[DnsRecord]:
-        found = await self.api.find_records(place)
-        targets = [record.content.lower().rstrip(".") for record in found if record.kind == "CNAME"]
+        records = await self.api.find_records(place)
+        targets = [record.content.lower().rstrip(".") for record in records if record.kind == "CNAME"]
         if any(target.endswith(cloudflare.CNAME_SUFFIX) for target in targets):
             raise DnsRefused(
                 f"{place.name} is a CNAME for Cloudflare's proxy, so the entries' addresses belong in Cloudflare's "
@@ -80,7 +82,7 @@ class CheckedDnsProvider:
             raise DnsRefused(
                 f"{place.name} is a CNAME, so it can't have {place.kind} records: delete the CNAME at your DNS provider"
             )
-        return found
+        return records
 
     @asynccontextmanager
     async def _deadline_guard(self, deadline_s: float) -> AsyncIterator[None]:
@@ -104,11 +106,11 @@ def records_changed_error(name: str, kind: str) -> DnsChanged:
     return DnsChanged(f"the {kind} records of {name} have changed since they were read")
 
 
-def _require_expected_values(before: DnsRecordSet, now: DnsRecordSet, after: set[str]) -> tuple[str, ...]:
+def _require_expected_values(before: DnsRecordSet, current: DnsRecordSet, after: set[str]) -> tuple[str, ...]:
     """Return the current values, if they are those before the change or those after it."""
-    if set(now.values) not in (set(before.values), after):
-        raise records_changed_error(now.name, now.kind)
-    return now.values
+    if set(current.values) not in (set(before.values), after):
+        raise records_changed_error(current.name, current.kind)
+    return current.values
 
 
 async def _run_steps(steps: Steps) -> None:

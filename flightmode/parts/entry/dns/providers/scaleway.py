@@ -15,26 +15,28 @@ from flightmode.parts.entry.dns.record_types import DnsRecord, RecordLocation
 
 
 class ScalewayApi(LexiconApi):
-    """The `Api` of Scaleway.  It names a record by its label, which is empty at the apex."""
+    """The `DnsProviderApi` of Scaleway.  It names a record by its label, which is empty at the apex."""
 
     async def find_records(self, place: RecordLocation) -> Sequence[DnsRecord]:
         listed: dict[str, Any] = {}
         for page in count(1):
             query = {"page": page, "page_size": 100}
             answer = await self._call_library(self._provider._get, self._provider._records_url(), query)
-            listed |= {each["id"]: each for each in answer["records"]}
+            listed |= {record["id"]: record for record in answer["records"]}
             if len(listed) >= answer["total_count"]:
                 break
             if not answer["records"]:
                 raise DnsError("scaleway has listed only a part of the zone")
-        own = (each for each in listed.values() if each["name"].lower() == place.label)
-        return [DnsRecord(each["type"], each["data"], None, each["id"]) for each in own]
+        own = (record for record in listed.values() if record["name"].lower() == place.label)
+        return [DnsRecord(record["type"], record["data"], None, record["id"]) for record in own]
 
-    def add_value(self, place: RecordLocation, found: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
+    def add_value(self, place: RecordLocation, existing: Sequence[DnsRecord], value: str | None, ttl_s: int) -> Steps:
         if value is not None:
             record = {"name": place.label, "data": value, "type": place.kind, "ttl": ttl_s}
             patch = {"changes": [{"add": {"records": [record]}}]}
             yield self._call_library(self._provider._patch, self._provider._records_url(), patch)
 
-    def remove_records(self, place: RecordLocation, found: Sequence[DnsRecord], doomed: Sequence[DnsRecord]) -> Steps:
-        return (self._call_library(self._provider.delete_record, each.handle) for each in doomed)
+    def remove_records(
+        self, place: RecordLocation, existing: Sequence[DnsRecord], doomed: Sequence[DnsRecord]
+    ) -> Steps:
+        return (self._call_library(self._provider.delete_record, record.handle) for record in doomed)

@@ -26,64 +26,71 @@ _FRESH_S: Final = 600.0
 def choose_trial_domains(zones: Mapping[str, str]) -> tuple[str, ...]:
     """Return one bare domain and one wildcard at most.  `zones` has the zone of each domain."""
     bare = [domain for domain, zone in zones.items() if domain == zone]
-    return (*bare[:1], *[each for each in zones if is_wildcard(each)][:1])
+    return (*bare[:1], *[domain for domain in zones if is_wildcard(domain)][:1])
 
 
-def find_due_domain(now: DnsSituation, tests: Iterable[DnsProviderTrial], wall_s: float) -> str:
+def find_due_domain(situation: DnsSituation, tests: Iterable[DnsProviderTrial], wall_s: float) -> str:
     """Return the name to try now, or "".  Each request tries each name once, one after another.
 
     A test record must have shown that the provider removes one address, and keeps the other.
     """
-    id = now.wishes.trial
-    begun = {each.name: each for each in now.ledger.trials if each.id == id}
-    if not all(each.has_passed for each in begun.values()):
+    request_id = situation.wishes.trial
+    begun = {trial.name: trial for trial in situation.ledger.trials if trial.id == request_id}
+    if not all(trial.has_passed for trial in begun.values()):
         return ""
-    fresh = (each for each in tests if each.id == id and abs(wall_s - each.wall_s) < _FRESH_S)
-    names = (name for each in fresh if not each.problem for name in each.names)
-    return next((each for each in names if each not in begun), "")
+    fresh = (test for test in tests if test.id == request_id and abs(wall_s - test.wall_s) < _FRESH_S)
+    names = (name for test in fresh if not test.problem for name in test.names)
+    return next((name for name in names if name not in begun), "")
 
 
 def list_results(ledger: DnsDutyState, tests: Iterable[DnsProviderTrial]) -> list[FailoverTrial]:
     """Return the trials that follow these tests, up to the first that has not passed."""
-    known, results = {(each.id, each.name): each for each in ledger.trials}, []
-    for id, name in ((e.id, name) for e in tests if not e.problem for name in e.names):
-        results.append(known.get((id, name), FailoverTrial(id, name)))
+    known = {(trial.id, trial.name): trial for trial in ledger.trials}
+    results = []
+    for request_id, name in ((test.id, name) for test in tests if not test.problem for name in test.names):
+        results.append(known.get((request_id, name), FailoverTrial(request_id, name)))
         if not results[-1].has_passed:
             break
     return results
 
 
-def plan_removal(now: DnsSituation, name: str) -> DnsStep | None:
+def plan_removal(situation: DnsSituation, name: str) -> DnsStep | None:
     """Return the trial's removal, or None if the site can't spare an address now."""
-    if now.wishes.drains or now.ledger.removals or any(e.is_out for e in now.ledger.ejections):
+    if (
+        situation.wishes.drains
+        or situation.ledger.removals
+        or any(ejection.is_out for ejection in situation.ledger.ejections)
+    ):
         return None
-    for records in (each for each in now.ledger.records if each.name == name):
-        published = [now.health[each] for each in records.values if each in now.health]
-        if len(published) > 1 and all(each.is_stably_healthy(0.0) for each in published):
+    for records in situation.ledger.records:
+        if records.name != name:
+            continue
+        published = [situation.health[address] for address in records.values if address in situation.health]
+        if len(published) > 1 and all(health.is_stably_healthy(0.0) for health in published):
             # If the writer's machine dies before it adds the address again, the other one serves.
-            leaving = max(published, key=lambda each: each.machine == now.ledger.node)
-            return DnsStep(leaving.address, False, "preflight tries a failover", trial=now.wishes.trial)
+            leaving = max(published, key=lambda health: health.machine == situation.ledger.node)
+            return DnsStep(leaving.address, False, "preflight tries a failover", trial=situation.wishes.trial)
     return None
 
 
-def end_blocked_trial(now: DnsSituation, name: str) -> DnsDutyState:
+def end_blocked_trial(situation: DnsSituation, name: str) -> DnsDutyState:
     """End a due trial that can't be made now.  It must not happen later, when nobody watches."""
-    if not name or plan_removal(now, name) is not None:
-        return now.ledger
+    if not name or plan_removal(situation, name) is not None:
+        return situation.ledger
     problem = "it needs two healthy entries in DNS, and no drain"
-    return record_trial(now.ledger, FailoverTrial(now.wishes.trial, name, problem=problem))
+    return record_trial(situation.ledger, FailoverTrial(situation.wishes.trial, name, problem=problem))
 
 
 def record_trial(ledger: DnsDutyState, trial: FailoverTrial) -> DnsDutyState:
     """Record a trial, and forget those of earlier requests."""
-    return replace(ledger, trials=(*(e for e in ledger.trials if e.id == trial.id), trial))
+    return replace(ledger, trials=(*(earlier for earlier in ledger.trials if earlier.id == trial.id), trial))
 
 
-def record_trial_progress(trial: FailoverTrial, found: DnsRecordSet) -> FailoverTrial:
+def record_trial_progress(trial: FailoverTrial, records: DnsRecordSet) -> FailoverTrial:
     """Record that the provider no longer lists the address, or lists it again."""
-    if trial.has_ended or (trial.name, dns_record_type(trial.address)) != (found.name, found.kind):
+    if trial.has_ended or (trial.name, dns_record_type(trial.address)) != (records.name, records.kind):
         return trial
-    if trial.address not in found.values:
+    if trial.address not in records.values:
         return replace(trial, was_removed=True)
     return replace(trial, has_passed=trial.was_removed)
 

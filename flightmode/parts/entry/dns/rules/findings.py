@@ -26,28 +26,28 @@ def check_two_nodes_probe(facts: HealthFacts) -> Iterator[Finding]:
         return
     if not has_fresh_records(entry.seen):
         text = f"{facts.node} can't read the web entry's records from etcd"
-        found = lacks.EntriesUnseen.build_finding(text, facts.node, "flightmode logs")
-        yield replace(found, level=Level.WARNING, blinds=True)
+        finding = lacks.EntriesUnseen.build_finding(text, facts.node, "flightmode logs")
+        yield replace(finding, level=Level.WARNING, blinds=True)
         return
-    for each in entry.health_by_address.values():
-        nodes = [node for node, _ in each.looks if node != each.machine or not entry.has_spare]
+    for health in entry.health_by_address.values():
+        nodes = [node for node, _ in health.looks if node != health.machine or not entry.has_spare]
         if len(nodes) < VOTES:
             who = f"only {sanitize_remote_text(nodes[0])}" if nodes else "no other node"
-            text = f"{who} probes the entry on {each.machine} from outside: it takes two nodes to find an entry dead"
-            yield replace(lacks.EntriesUnseen.build_finding(text), blinds=not each.looks)
+            text = f"{who} probes the entry on {health.machine} from outside: it takes two nodes to find an entry dead"
+            yield replace(lacks.EntriesUnseen.build_finding(text), blinds=not health.looks)
             return
     yield from _find_unprobed_addresses(entry)
 
 
 def _find_unprobed_addresses(entry: SiteFacts) -> Iterator[Finding]:
     """Find an address that only passes because nodes judge it by its machine's other address."""
-    for each in entry.health_by_address.values():
-        looks = [e for node, e in each.looks if node != each.machine and e.address == each.address]
-        if each.works and not any(look.is_healthy or look.for_s < DEAD_S for look in looks):
+    for health in entry.health_by_address.values():
+        looks = [look for node, look in health.looks if node != health.machine and look.address == health.address]
+        if health.works and not any(look.is_healthy or look.for_s < DEAD_S for look in looks):
             why = sanitize_remote_text(looks[0].evidence) if looks else "they have no route to it"
-            text = f"no other node gets through to {each.address} of {each.machine}: {why}"
-            found = lacks.EntriesUnseen.build_finding(text, each.machine)
-            yield replace(found, level=Level.WARNING, blinds=bool(looks))
+            text = f"no other node gets through to {health.address} of {health.machine}: {why}"
+            finding = lacks.EntriesUnseen.build_finding(text, health.machine)
+            yield replace(finding, level=Level.WARNING, blinds=bool(looks))
 
 
 def check_dns_follows_health(facts: HealthFacts) -> Iterator[Finding]:
@@ -55,7 +55,8 @@ def check_dns_follows_health(facts: HealthFacts) -> Iterator[Finding]:
     entry = site_facts_of(facts.evidence)
     if entry is None:
         return
-    site, ledger = entry.seen.site, entry.seen.dns
+    site = entry.seen.site
+    ledger = entry.seen.dns
     cost = "if an entry fails, its address stays in DNS"
     if site.ttl_s is None:
         if len(site.machines) > 1 and site.floating is None:
@@ -71,9 +72,9 @@ def check_dns_follows_health(facts: HealthFacts) -> Iterator[Finding]:
         text = f"your DNS provider has failed for {took} ({sanitize_remote_text(ledger.problem)}): {cost}"
         yield lacks.DnsStuck.build_finding(text)
     else:
-        known = (each for each in ledger.records if each.name in site.domains)
+        known = (records for records in ledger.records if records.name in site.domains)
         # Many domains usually have the same fault.
-        yield from [found for each in known for found in _check_record_set(entry, each)][:3]
+        yield from [finding for records in known for finding in _check_record_set(entry, records)][:3]
         if (left_s := old_ttl_left_s(entry.seen)) > LONGEST_TTL_S:
             left = humanize_duration(left_s)
             text = f"the TTL was long until lately: clients may keep the old records for {left}"
@@ -88,8 +89,9 @@ def judge_ttl(what: str, ttl_s: int) -> Finding:
 
 
 def _check_record_set(entry: SiteFacts, records: DnsRecordSet) -> Iterator[Finding]:
-    seen, name = entry.seen, records.name
-    if is_pointed_elsewhere(seen.site, seen.dns, records):
+    overview = entry.seen
+    name = records.name
+    if is_pointed_elsewhere(overview.site, overview.dns, records):
         if records.values:
             text = (
                 f"{name} points only to {sanitize_remote_text(', '.join(records.values))}, which is no entry. "
@@ -97,24 +99,24 @@ def _check_record_set(entry: SiteFacts, records: DnsRecordSet) -> Iterator[Findi
             )
             yield replace(lacks.RecordsWrong.build_finding(text), blinds=True)
         return
-    foreign = [each for each in records.values if each not in seen.site.machine_by_address]
+    foreign = [address for address in records.values if address not in overview.site.machine_by_address]
     if foreign:
         text = (
             f"{name} also points to {sanitize_remote_text(', '.join(foreign))}, which is no entry: nothing "
             "checks what customers get there"
         )
         yield lacks.RecordsWrong.build_finding(text)
-    found = judge_ttl(f"the {records.kind} records of {name} have a TTL of", records.ttl_s or 0)
-    if records.values and found.is_concern:
-        yield found
-    waiting = {each.address for each in seen.dns.ejections if each.is_out}
+    finding = judge_ttl(f"the {records.kind} records of {name} have a TTL of", records.ttl_s or 0)
+    if records.values and finding.is_concern:
+        yield finding
+    waiting = {ejection.address for ejection in overview.dns.ejections if ejection.is_out}
     # `preflight` must not fail by its own trial, which a node may still see under way.
-    tried = {e.address for e in seen.dns.trials if e.name == name and not e.has_ended} - waiting
-    for each in entry.health_by_address.values():
-        is_wanted = each.works and each.machine not in seen.wishes.withdrawn_machines
-        if records.values and each.address in tried:
+    tried = {trial.address for trial in overview.dns.trials if trial.name == name and not trial.has_ended} - waiting
+    for health in entry.health_by_address.values():
+        is_wanted = health.works and health.machine not in overview.wishes.withdrawn_machines
+        if records.values and health.address in tried:
             continue
-        if is_wanted and dns_record_type(each.address) == records.kind and each.address not in records.values:
-            text = f"the entry on {each.machine} works, but {name} does not point to it yet"
-            text += ": it has failed, and must stay healthy first" if each.address in waiting else ""
+        if is_wanted and dns_record_type(health.address) == records.kind and health.address not in records.values:
+            text = f"the entry on {health.machine} works, but {name} does not point to it yet"
+            text += ": it has failed, and must stay healthy first" if health.address in waiting else ""
             yield replace(lacks.RecordsWrong.build_finding(text), blinds=not records.values)

@@ -14,30 +14,31 @@ from flightmode.parts.entry.state.rules.overview import (
 )
 
 
-def list_removal_waits(seen: EntryOverview, machine: str, addresses: Collection[str]) -> list[PendingCondition]:
+def list_removal_waits(overview: EntryOverview, machine: str, addresses: Collection[str]) -> list[PendingCondition]:
     """List what must happen until no customer is sent to the machine's former `addresses`."""
-    site, ledger = seen.site, seen.dns
+    site = overview.site
+    ledger = overview.dns
     if machine in site.machine_by_address.values():
         return [PendingCondition("orders", machine, f"the nodes still have {machine} in their [entry]")]
     if site.floating is not None and not site.floating.is_anycast:
-        holder = floating_address_holder(seen)
+        holder = floating_address_holder(overview)
         text = f"{site.floating.address} is not known to be on another machine yet"
         return [] if holder and holder != machine else [PendingCondition("floating", machine, text)]
     former = sorted({*addresses} - site.machine_by_address.keys())
     if site.ttl_s is None or not former:
         return []
     known_wall_s = min(ledger.wall_s, ledger.read_wall_s + IDLE_READ_S)
-    if not has_fresh_records(seen) or seen.wall_s - known_wall_s > LEDGER_FRESH_S:
+    if not has_fresh_records(overview) or overview.wall_s - known_wall_s > LEDGER_FRESH_S:
         return [PendingCondition("dns", machine, f"no node knows whether {machine} is in DNS")]
     waits = []
     for address in former:
-        holding = [each for each in ledger.records if address in each.values]
+        holding = [records for records in ledger.records if address in records.values]
         if holding:
-            is_last = any(len(each.values) == 1 for each in holding)
+            is_last = any(len(records.values) == 1 for records in holding)
             why = ledger.problem or ("no other entry is healthy yet" if is_last else "")
             text = f"{address} is still in DNS"
             waits.append(PendingCondition("dns", machine, f"{text}: {why}" if why else text))
-        elif (left_s := cache_time_left_s(seen, address)) > 0:
+        elif (left_s := cache_time_left_s(overview, address)) > 0:
             text = f"clients may remember {address} for another {humanize_duration(left_s)}"
             waits.append(PendingCondition("ttl", machine, text))
     return waits

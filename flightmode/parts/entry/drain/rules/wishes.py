@@ -8,12 +8,12 @@ from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.state.rules.overview import classify_entries, is_app_up
 
 
-def add_drain(requests: EntryRequests, wanted: MachineDrain, seen: EntryOverview) -> EntryRequests:
+def add_drain(requests: EntryRequests, wanted: MachineDrain, overview: EntryOverview) -> EntryRequests:
     """Add a drain.  Raises DrainRefused if no other application would serve the customers."""
-    _require_known_machine(wanted.machine, seen.site)
-    before = next((each for each in requests.drains if each.machine == wanted.machine), None)
+    _require_known_machine(wanted.machine, overview.site)
+    before = next((drain for drain in requests.drains if drain.machine == wanted.machine), None)
     if before is None:
-        _require_other_app(requests, wanted.machine, seen)
+        _require_other_app(requests, wanted.machine, overview)
     elif before.app_only == wanted.app_only:
         if before.is_behind or not wanted.is_behind:
             return requests
@@ -36,13 +36,14 @@ def set_maintenance(requests: EntryRequests, wanted: MaintenanceMode | None) -> 
 
 def drop_stale_drains(requests: EntryRequests, site: EntrySite) -> EntryRequests:
     """Leave out the drains of machines that have left flightmode.toml."""
-    names = {each.name for each in site.machines}
-    return replace(requests, drains=tuple(each for each in requests.drains if each.machine in names))
+    names = {machine.name for machine in site.machines}
+    return replace(requests, drains=tuple(drain for drain in requests.drains if drain.machine in names))
 
 
-def _require_other_app(requests: EntryRequests, machine: str, seen: EntryOverview) -> None:
-    reports, drained = classify_entries(seen).living, {each.machine for each in requests.drains}
-    others = [each.name for each in seen.site.machines if each.name != machine]
+def _require_other_app(requests: EntryRequests, machine: str, overview: EntryOverview) -> None:
+    reports = classify_entries(overview).living
+    drained = {drain.machine for drain in requests.drains}
+    others = [listed.name for listed in overview.site.machines if listed.name != machine]
     # Customers keep coming to the drained machine's entry, which then has to forward them.
     own = {app.machine: app.is_up for app in reports[machine].apps} if machine in reports else {}
     reasons = []
@@ -66,11 +67,11 @@ def _require_other_app(requests: EntryRequests, machine: str, seen: EntryOvervie
 
 
 def _require_known_machine(machine: str, site: EntrySite) -> None:
-    names = [each.name for each in site.machines]
+    names = [listed.name for listed in site.machines]
     if machine not in names:
         text = f"{machine[:80]!r} has no web entry; choose from: {', '.join(names)}"
         raise RequestWrong(text, hint="flightmode entry")
 
 
 def _drains_except(requests: EntryRequests, machine: str) -> tuple[MachineDrain, ...]:
-    return tuple(each for each in requests.drains if each.machine != machine)
+    return tuple(drain for drain in requests.drains if drain.machine != machine)

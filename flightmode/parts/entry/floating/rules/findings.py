@@ -21,19 +21,24 @@ def check_address_serves(facts: HealthFacts) -> Iterator[Finding]:
     """Check the address that customers use.  If no entry works, another finding says so."""
     entry = site_facts_of(facts.evidence)
     floating = None if entry is None else entry.seen.site.floating
-    if entry is None or floating is None or not any(e.works for e in entry.health_by_address.values()):
+    if entry is None or floating is None or not _has_working_entry(entry):
         return
-    seen, address = entry.seen, floating.address
+    overview = entry.seen
+    address = floating.address
     # During a move the address is still on its last holder, as far as anybody knows.
-    is_ours = not floating.is_anycast and seen.floating.address == address and seen.floating.moves
-    last = seen.floating.moves[-1].machine if is_ours else ""
-    health = health_by_machine(seen.site, seen.probes).get(last)
+    is_ours = not floating.is_anycast and overview.floating.address == address and overview.floating.moves
+    last = overview.floating.moves[-1].machine if is_ours else ""
+    health = health_by_machine(overview.site, overview.probes).get(last)
     if health is not None and health.is_down(DEAD_S):
         text = f"{address} is still on {last}, whose entry is down ({sanitize_remote_text(health.failure_description)})"
         yield lacks.AddressFails.build_finding(text, last)
-    elif (last or floating.is_anycast) and (why := explain_dead_address(seen.site, seen.probes, last, DEAD_S)):
+    elif (last or floating.is_anycast) and (why := explain_dead_address(overview.site, overview.probes, last, DEAD_S)):
         text = f"{address} fails ({sanitize_remote_text(why)}), although {last or 'an entry'} works"
         yield lacks.AddressFails.build_finding(text)
+
+
+def _has_working_entry(entry: SiteFacts) -> bool:
+    return any(health.works for health in entry.health_by_address.values())
 
 
 def check_address_can_move(facts: HealthFacts) -> Iterator[Finding]:
@@ -48,19 +53,20 @@ def check_address_can_move(facts: HealthFacts) -> Iterator[Finding]:
     for name, report in entry.reports.items():
         if report.hook_problem:
             text = f"the hook for {floating.address} fails on {name}: {sanitize_remote_text(report.hook_problem)}"
-            found = lacks.AddressStuck.build_finding(text, name)
-            yield replace(found, blinds=not any(e.announces for e in entry.reports.values()))
+            finding = lacks.AddressStuck.build_finding(text, name)
+            yield replace(finding, blinds=not any(other.announces for other in entry.reports.values()))
 
 
 def _check_address_holder(entry: SiteFacts, address: str) -> Iterator[Finding]:
-    record, holder = entry.seen.floating, floating_address_holder(entry.seen)
+    record = entry.seen.floating
+    holder = floating_address_holder(entry.seen)
     if record.problem:
         took = humanize_duration(entry.seconds_since(record.problem_wall_s))
         text = f"the hook has failed for {took} ({sanitize_remote_text(record.problem)}): {address} can't move"
     elif holder and (ago_s := entry.seconds_since(record.seen_wall_s)) > _UNKEPT_S:
         text = f"no steward has looked after {address} for {humanize_duration(ago_s)}"
     elif not holder and entry.seconds_since(record.wanted_wall_s) > FOLLOWS_S:
-        if not any(each.works for each in entry.health_by_address.values()):
+        if not _has_working_entry(entry):
             return
         text = f"no steward has put {address} on an entry yet"
     else:

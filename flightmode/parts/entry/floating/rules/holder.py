@@ -17,10 +17,11 @@ _RETRY_S: Final = 2.0, 30.0
 def health_by_machine(site: EntrySite, probes: Sequence[EntryProbes]) -> dict[str, AddressHealth]:
     """Return each machine's health, at its own address of the floating address's family."""
     assert site.floating is not None
-    health, kind = health_by_address(site, probes), dns_record_type(site.floating.address)
+    health = health_by_address(site, probes)
+    kind = dns_record_type(site.floating.address)
     return {
-        each.name: health[min(each.addresses, key=lambda address: dns_record_type(address) != kind)]
-        for each in site.machines
+        machine.name: health[min(machine.addresses, key=lambda address: dns_record_type(address) != kind)]
+        for machine in site.machines
     }
 
 
@@ -32,22 +33,27 @@ def choose_next_holder(
     No machine is preferred, so the address does not return to one that has recovered.  It only
     moves to a machine that works, so it stays when the application fails everywhere.
     """
-    drained = {each.machine for each in requests.drains}
-    others = [each for each in health.values() if each.machine != holder and each.works]
-    others.sort(key=lambda each: (each.machine in requests.withdrawn_machines, each.machine in drained))
-    calm = [e for e in others if e.is_stably_healthy(after_s) and e.machine not in requests.withdrawn_machines]
-    mine = health.get(holder)
-    if mine is None:
-        spares = calm
+    drained = {drain.machine for drain in requests.drains}
+    others = [other for other in health.values() if other.machine != holder and other.works]
+    others.sort(key=lambda other: (other.machine in requests.withdrawn_machines, other.machine in drained))
+    stable = [
+        other
+        for other in others
+        if other.is_stably_healthy(after_s) and other.machine not in requests.withdrawn_machines
+    ]
+    holder_health = health.get(holder)
+    if holder_health is None:
+        spares = stable
         why = f"{holder} is no longer an entry" if holder else "it is the first healthy entry"
-    elif mine.is_down(after_s):
+    elif holder_health.is_down(after_s):
         # The entries recover some seconds apart after a failure everywhere.  So one node must have
         # seen both things for the whole time.  A drained machine is better than a dead one.
-        failing = mine.nodes_seeing_failure(after_s)
-        spares = [each for each in others if set(each.nodes_seeing_success(after_s)) & set(failing)]
-        why = f"{' and '.join(failing)} saw {holder} fail for {after_s:g} s: {mine.failure_description}"
+        failing = holder_health.nodes_seeing_failure(after_s)
+        spares = [other for other in others if set(other.nodes_seeing_success(after_s)) & set(failing)]
+        why = f"{' and '.join(failing)} saw {holder} fail for {after_s:g} s: {holder_health.failure_description}"
     else:
-        spares, why = calm if holder in requests.withdrawn_machines else [], f"{holder} is drained"
+        spares = stable if holder in requests.withdrawn_machines else []
+        why = f"{holder} is drained"
     return (spares[0].machine, why) if spares else None
 
 
@@ -55,17 +61,24 @@ def explain_dead_address(site: EntrySite, probes: Sequence[EntryProbes], holder:
     """Return why the site's address fails although its holder works, or "" if it does not.
 
     A node that is an entry machine has the address itself, so its probe says nothing.  Often only
-    the witness is left.  Its word counts, because it does reach the holder's own address.  Without
+    the witness is left.  Its probe counts, because it does reach the holder's own address.  Without
     a `holder`, as for anycast, any machine stands for it.
     """
     assert site.floating is not None
-    address, own = site.floating.address, health_by_machine(site, probes)
-    holders = [each for name, each in own.items() if holder in ("", name)]
-    reach = {node for each in holders for node in each.nodes_seeing_success(for_s)} - own.keys()
-    looks = [(each.node, look) for each in probes if each.node in reach for look in each.looks]
+    address = site.floating.address
+    own = health_by_machine(site, probes)
+    holders = [health for name, health in own.items() if holder in ("", name)]
+    reach = {node for health in holders for node in health.nodes_seeing_success(for_s)} - own.keys()
+    looks = [
+        (node_probes.node, look) for node_probes in probes if node_probes.node in reach for look in node_probes.looks
+    ]
     looks = [(node, look) for node, look in looks if look.address == address]
-    seen = AddressHealth(address, holder, tuple(looks))
-    return seen.failure_description if looks and len(seen.nodes_seeing_failure(for_s)) >= min(VOTES, len(looks)) else ""
+    address_health = AddressHealth(address, holder, tuple(looks))
+    return (
+        address_health.failure_description
+        if looks and len(address_health.nodes_seeing_failure(for_s)) >= min(VOTES, len(looks))
+        else ""
+    )
 
 
 def hook_interval_s(record: FloatingRecord, steady_s: float, *, is_unanswered: bool) -> float:
@@ -74,7 +87,8 @@ def hook_interval_s(record: FloatingRecord, steady_s: float, *, is_unanswered: b
     `steady_s` is how long the calls have had the same outcome, so the pauses double.  A call that
     succeeded is repeated too: an earlier call for another machine may reach the provider late.
     """
-    least_s, most_s = SOON_S, IDLE_EVERY_S
+    least_s = SOON_S
+    most_s = IDLE_EVERY_S
     if record.problem or not record.holder:
         least_s, most_s = _RETRY_S
     elif is_unanswered:
@@ -102,4 +116,4 @@ def should_announce(machine: str, machines: Sequence[EntryMachine], requests: En
     If all machines are drained, all announce.
     """
     withdrawn = requests.withdrawn_machines
-    return machine not in withdrawn or all(each.name in withdrawn for each in machines)
+    return machine not in withdrawn or all(listed.name in withdrawn for listed in machines)

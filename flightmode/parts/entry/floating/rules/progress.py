@@ -8,48 +8,50 @@ from flightmode.parts.entry.floating.rules.holder import explain_dead_address
 from flightmode.parts.entry.state.rules.overview import classify_entries, has_fresh_records
 
 
-def floating_address_holder(seen: EntryOverview) -> str:
+def floating_address_holder(overview: EntryOverview) -> str:
     """Return the machine on which the hook has seen the floating address.  "": unknown."""
-    floating, record = seen.site.floating, seen.floating
-    is_known = floating is not None and record.address == floating.address and has_fresh_records(seen)
+    floating = overview.site.floating
+    record = overview.floating
+    is_known = floating is not None and record.address == floating.address and has_fresh_records(overview)
     return record.holder if is_known else ""
 
 
-def explain_remaining_traffic(seen: EntryOverview, machine: str) -> str:
+def explain_remaining_traffic(overview: EntryOverview, machine: str) -> str:
     """Say why customers may still connect to this machine."""
-    floating = seen.site.floating
+    floating = overview.site.floating
     assert floating is not None
     if floating.is_anycast:
-        report = classify_entries(seen).living.get(machine)
+        report = classify_entries(overview).living.get(machine)
         if report is None or report.announces is False:
             return ""
         return append_reason(f"{machine} has not withdrawn {floating.address} yet", report.hook_problem)
-    if floating_address_holder(seen) == machine:
+    if floating_address_holder(overview) == machine:
         return f"{floating.address} is still on {machine}: it only moves to a healthy entry"
-    return _explain_missing_holder(seen)
+    return _explain_missing_holder(overview)
 
 
-def explain_unserved_address(seen: EntryOverview, machine: str) -> str:
+def explain_unserved_address(overview: EntryOverview, machine: str) -> str:
     """Say why the address does not work, as far as this machine is concerned."""
-    floating = seen.site.floating
+    floating = overview.site.floating
     assert floating is not None
-    address, report = floating.address, classify_entries(seen).living.get(machine)
+    address = floating.address
+    report = classify_entries(overview).living.get(machine)
     if floating.is_anycast and report is not None and not report.announces:
         return append_reason(f"{machine} does not announce {address} yet", report.hook_problem)
-    if not floating.is_anycast and floating_address_holder(seen) != machine:
-        return _explain_missing_holder(seen)
-    if why := explain_dead_address(seen.site, seen.probes, machine, 0.0):
+    if not floating.is_anycast and floating_address_holder(overview) != machine:
+        return _explain_missing_holder(overview)
+    if why := explain_dead_address(overview.site, overview.probes, machine, 0.0):
         return f"{machine} works, but {address} fails: {why}"
-    problem = "" if floating.is_anycast else seen.floating.problem
+    problem = "" if floating.is_anycast else overview.floating.problem
     return f"{address} can't move, because its hook fails: {problem}" if problem else ""
 
 
-def _explain_missing_holder(seen: EntryOverview) -> str:
-    assert seen.site.floating is not None
-    if floating_address_holder(seen):
+def _explain_missing_holder(overview: EntryOverview) -> str:
+    assert overview.site.floating is not None
+    if floating_address_holder(overview):
         return ""
-    where = seen.floating.wanted or "a healthy entry"
-    return append_reason(f"{seen.site.floating.address} is not on {where} yet", seen.floating.problem)
+    where = overview.floating.wanted or "a healthy entry"
+    return append_reason(f"{overview.site.floating.address} is not on {where} yet", overview.floating.problem)
 
 
 def append_reason(text: str, reason: str) -> str:

@@ -39,7 +39,8 @@ def render_nginx_unit() -> str:
     It counts as started only when it listens.  It finishes its requests when it stops, and HAProxy
     holds new ones meanwhile.
     """
-    user, last_socket = entry_controller_settings.USER, f"{RUN_DIR}/{nginx_paths.FILES_SOCKET}"
+    user = entry_controller_settings.USER
+    last_socket = f"{RUN_DIR}/{nginx_paths.FILES_SOCKET}"
     return f"""[Unit]
 Description=Flightmode: nginx, for static files and request bodies of unknown length
 Before={HAPROXY}

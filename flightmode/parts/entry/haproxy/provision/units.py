@@ -104,7 +104,7 @@ def render_firewall_rules(config: Config, site: EntrySite) -> str:
     The port of an application that Flightmode runs is closed too.  A server from a Procfile listens
     on all addresses, and would believe a stranger's X-Forwarded-For.
     """
-    peers = [host for each in site.machines for host in (each.host, *each.addresses)]
+    peers = [host for machine in site.machines for host in (machine.host, *machine.addresses)]
     admitted = "".join(f"    {rule}\n" for rule in render_allow_rules((site.peer_port,), peers))
     own = render_allow_rules((site.port,), list(map(str, list_own_proxies(config))))
     closing = (*own, f"tcp dport {site.port} reject with tcp reset") if config.app.command else ()

@@ -67,7 +67,7 @@ class AnswerHistory:
     def add_look(self, tables: Mapping[int, AnswerTable | None], now_s: float) -> EntryAnswers:
         """Add the table of each worker, by its pid.  None stands for a worker that gave no answer.
 
-        The counts of the first look, and of one after a long gap, have no known time.  They are left out.
+        The counts of the first sample, and of one after a long gap, have no known time.  They are left out.
         """
         slice_number = int(now_s // SLICE_S)
         latest_s = 0.0 if self._looked_s is None else now_s - self._looked_s
@@ -77,7 +77,7 @@ class AnswerHistory:
             history.slices = {key: counts for key, counts in history.slices.items() if key[1] > slice_number - SLICES}
         if is_continuous:
             self._add_new_answers(self._subtract_tables(tables), slice_number)
-        # A worker that has missed a look must not count twice when it answers again.
+        # A worker that has missed a sample must not count twice when it answers again.
         recent = {pid: known for pid, known in self._tables.items() if pid in tables or now_s - known[0] < _SILENT_S}
         self._tables = recent | {pid: (now_s, table) for pid, table in tables.items() if table is not None}
         self._looked_s = now_s
@@ -87,7 +87,7 @@ class AnswerHistory:
         return EntryAnswers(f"{self._process}-{self._looks}", round(latest_s, 3), notable)
 
     def _subtract_tables(self, tables: Mapping[int, AnswerTable | None]) -> dict[int, _ByMachine]:
-        """Return what is new since the last look, by page."""
+        """Return what is new since the last sample, by page."""
         new_answers: dict[int, _ByMachine] = defaultdict(lambda: defaultdict(AnswerCounts))
         for pid, table in tables.items():
             _, earlier = self._tables.get(pid, (0.0, {}))

@@ -28,7 +28,7 @@ def render_connection_cap(settings: EntrySettings, share: float = 1.0) -> str:
     cap = ceil(settings.site.connections_per_client * share)
     if not cap:
         return "# One client may have all connections."
-    own = [f"acl own src {each}" for each in dict.fromkeys(_list_own_addresses(settings))]
+    own = [f"acl own src {address}" for address in dict.fromkeys(_list_own_addresses(settings))]
     return "\n    ".join(
         (
             *(own or ["acl own always_false"]),
@@ -56,9 +56,9 @@ hdr Retry-After {settings.site.retry_after_s} if {{ sc1_conn_cur gt {cap} }}"""
 
 def _list_own_addresses(settings: EntrySettings) -> Iterator[str]:
     """Yield the addresses of the nodes, which probe, and of the entries."""
-    hosts = [urlsplit(each).hostname or "" for each in settings.nodes]
-    hosts += [each.host for each in settings.site.machines]
-    for each in (*hosts, *settings.site.machine_by_address):
+    hosts = [urlsplit(url).hostname or "" for url in settings.nodes]
+    hosts += [machine.host for machine in settings.site.machines]
+    for host in (*hosts, *settings.site.machine_by_address):
         # An application's machine may be listed by its DNS name.
         with suppress(ValueError):
-            yield str(ip_address(each.partition("%")[0]))
+            yield str(ip_address(host.partition("%")[0]))

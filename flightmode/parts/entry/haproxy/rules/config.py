@@ -138,8 +138,8 @@ def map_servers_to_machines(settings: EntrySettings) -> dict[str, str]:
 
 def server_weights(settings: EntrySettings, requests: EntryRequests) -> dict[str, int]:
     """Return each server's weight.  With 0 it gets no new requests, and is still checked."""
-    drained = {each.machine for each in requests.drains}
-    machines = {server_name(each.name): each.name for each in settings.site.machines}
+    drained = {drain.machine for drain in requests.drains}
+    machines = {server_name(machine.name): machine.name for machine in settings.site.machines}
     machines[LAST_RESORT] = settings.machine
     for machine in settings.site.machines:
         machines |= dict.fromkeys(lanes.lane_server_names(settings.site, machine.name), machine.name)
@@ -175,7 +175,7 @@ def _render_binds(plan: HaproxyPlan, port: int, options: str = "") -> str:
 
 def _render_sections(plan: HaproxyPlan, switches: EntryRequests) -> str:
     settings = plan.setup.settings
-    if settings.machine not in (each.name for each in settings.site.machines):
+    if settings.machine not in (machine.name for machine in settings.site.machines):
         raise HaproxyRefuses(f"{settings.machine!r} is not one of the entry's machines")
     if not settings.site.domains:
         raise HaproxyRefuses("the entry has no domain")
@@ -268,7 +268,8 @@ def _render_http_frontend(plan: HaproxyPlan) -> str:
 
 
 def _render_https_frontend(plan: HaproxyPlan) -> str:
-    settings, site = plan.setup.settings, plan.setup.settings.site
+    settings = plan.setup.settings
+    site = plan.setup.settings.site
     # Only a reload makes HAProxy ask its HTTP/2 clients to leave, so this is not a switch.
     is_withdrawn = settings.machine in plan.wishes.withdrawn_machines
     alpn = "http/1.1" if is_withdrawn else "h2,http/1.1"
@@ -310,11 +311,11 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
 def _render_trusted_acl(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     try:
-        networks = [str(ip_network(each, strict=False)) for each in site.trusted_proxies]
+        networks = [str(ip_network(proxy, strict=False)) for proxy in site.trusted_proxies]
     except ValueError as wrong:
         raise HaproxyRefuses(f"entry.trusted_proxies: {wrong}") from None
     # A line has at most 64 words, so each network gets its own.
-    trusted = "\n    ".join(f"acl trusted src {each}" for each in networks)
+    trusted = "\n    ".join(f"acl trusted src {network}" for network in networks)
     return trusted or "acl trusted always_false"
 
 
@@ -345,8 +346,9 @@ def _render_worker_rules(plan: HaproxyPlan) -> str:
 def _render_header_rules(plan: HaproxyPlan) -> str:
     site = plan.setup.settings.site
     of_cdns = "\n    ".join(
-        f"http-request del-header {each} unless trusted\n    http-request replace-header {each} .* %[var(txn.client)]"
-        for each in _OF_CDNS
+        f"http-request del-header {header} unless trusted\n"
+        f"    http-request replace-header {header} .* %[var(txn.client)]"
+        for header in _OF_CDNS
     )
     return f"""acl websocket req.hdr(upgrade) -i websocket
     http-request deny deny_status 400 if {{ req.fhdr(host),length gt 260 }}
@@ -424,16 +426,17 @@ hdr X-Forwarded-Proto https hdr User-Agent Flightmode-probe hdr {_CHECK_HEADER} 
 def _other_machines(settings: EntrySettings) -> tuple[EntryMachine, ...]:
     """Return the other machines, beginning after this one, so that each has another backup."""
     machines = settings.site.machines
-    at = [each.name for each in machines].index(settings.machine)
+    at = [machine.name for machine in machines].index(settings.machine)
     return (*machines[at + 1 :], *machines[:at])
 
 
 def _app_servers(settings: EntrySettings) -> tuple[str, ...]:
-    return tuple(server_name(each.name) for each in settings.site.machines)
+    return tuple(server_name(machine.name) for machine in settings.site.machines)
 
 
 def _render_app_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
-    settings, weight = plan.setup.settings, server_weights(plan.setup.settings, switches)
+    settings = plan.setup.settings
+    weight = server_weights(plan.setup.settings, switches)
     app = _format_host_port(settings.app_host, settings.site.port)
 
     def server(name: str, address: str, options: str) -> str:
@@ -442,12 +445,12 @@ def _render_app_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     # The checks' handshakes are most of an idle entry's work.  TLS 1.2 halves their cost.
     servers = [
         server(
-            server_name(each.name),
-            _format_host_port(each.host, settings.site.peer_port),
+            server_name(machine.name),
+            _format_host_port(machine.host, settings.site.peer_port),
             f"backup {_CHECKED} inter 10s init-addr libc,none tcp-ut 8s ssl-max-ver TLSv1.2"
-            f" {_render_peer_tls_options(plan, each.name)}",
+            f" {_render_peer_tls_options(plan, machine.name)}",
         )
-        for each in _other_machines(settings)
+        for machine in _other_machines(settings)
     ]
     lines = "\n    ".join(
         (
@@ -500,13 +503,16 @@ def _render_peer_tls_options(plan: HaproxyPlan, machine: str) -> str:
 
 
 def _render_staging(plan: HaproxyPlan) -> str:
-    settings, local, peer = plan.setup.settings, "", ""
+    settings = plan.setup.settings
+    local = ""
+    peer = ""
     staging = settings.staging
     if staging is not None:
         _require_safe_word(staging.domain + staging.digest)
-        for each in (each for each in _other_machines(settings) if each.name == staging.machine):
-            address = _format_host_port(each.host, settings.site.peer_port)
-            peer = f"{address} init-addr libc,none {_render_peer_tls_options(plan, each.name)}"
+        for machine in _other_machines(settings):
+            if machine.name == staging.machine:
+                address = _format_host_port(machine.host, settings.site.peer_port)
+                peer = f"{address} init-addr libc,none {_render_peer_tls_options(plan, machine.name)}"
         local = "" if peer else _format_host_port(settings.app_host, staging.port)
     returns_to = STAGING_THERE if peer else STAGING_HERE
     to_nginx = render_staging_routes(settings, returns_to, has_files=not peer)
@@ -515,19 +521,21 @@ def _render_staging(plan: HaproxyPlan) -> str:
 
 def _render_revocations(settings: EntrySettings) -> str:
     """A revocation list would expire, and HAProxy would need one from each CA.  Plain numbers have neither fault."""
-    serials = (each.to_bytes((each.bit_length() + 7) // 8 or 1).hex() for each in settings.revoked)
-    acls = "".join(f"\n    acl revoked ssl_c_serial -m bin {each}" for each in serials)
+    serials = (serial.to_bytes((serial.bit_length() + 7) // 8 or 1).hex() for serial in settings.revoked)
+    acls = "".join(f"\n    acl revoked ssl_c_serial -m bin {serial}" for serial in serials)
     return acls and f"{acls}\n    http-request deny deny_status 403 if revoked"
 
 
 def _render_peer_frontend(plan: HaproxyPlan) -> str:
-    settings, site = plan.setup.settings, plan.setup.settings.site
+    settings = plan.setup.settings
+    site = plan.setup.settings.site
     tls = (
         f"ssl crt {_quote_state_file(plan, plan.setup.peer_certificate)} verify required"
         f" ca-file {_quote_state_file(plan, plan.setup.peer_authority)} alpn http/1.1"
     )
     listed = "\n    ".join(
-        f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(each.name))}" for each in site.machines
+        f"acl listed ssl_c_s_dn(cn) -m str {_require_safe_word(entry_common_name(machine.name))}"
+        for machine in site.machines
     )
     app = _format_host_port(settings.app_host, site.port)
     is_up = f"listed check !staging {{ srv_is_up({LOCAL}) }}"

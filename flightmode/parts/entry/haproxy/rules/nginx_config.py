@@ -25,7 +25,9 @@ _TEXTS: Final = "text/css text/plain text/javascript application/javascript"
 
 def render_nginx_config(run_dir: str, bodies_dir: str, app_root: str, staging_root: str) -> str:
     """Return the content of nginx.conf.  The paths must have no spaces or quotes."""
-    unused = "\n    ".join(f"{each}_temp_path {bodies_dir}/{each};" for each in ("proxy", "fastcgi", "uwsgi", "scgi"))
+    unused = "\n    ".join(
+        f"{module}_temp_path {bodies_dir}/{module};" for module in ("proxy", "fastcgi", "uwsgi", "scgi")
+    )
     return f"""# Made by `flightmode provision`.
 daemon off;
 pid {run_dir}/nginx.pid;

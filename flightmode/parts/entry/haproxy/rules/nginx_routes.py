@@ -56,7 +56,7 @@ def render_staging_routes(settings: EntrySettings, backend: str, *, has_files: b
 
 def render_file_acls(settings: EntrySettings) -> str:
     """Render the ACLs that tell a request for a static file."""
-    prefixes = [f"acl static path_beg -- {quote_word(each)}" for each in settings.site.static]
+    prefixes = [f"acl static path_beg -- {quote_word(prefix)}" for prefix in settings.site.static]
     return "\n    ".join(
         (
             *(prefixes or ["acl static always_false"]),
@@ -74,7 +74,7 @@ def render_nginx_sections(settings: EntrySettings, to_customer: str, default: st
     patience = f"""timeout server {round(settings.site.timeout_s * 1000) + 12000}ms
     # Each try waits a second, so a request outlasts a restart of nginx.
     retries 12"""
-    returns = "\n    ".join(f"use_backend {each} if {{ var(txn.return) -m str {each} }}" for each in others)
+    returns = "\n    ".join(f"use_backend {backend} if {{ var(txn.return) -m str {backend} }}" for backend in others)
     has_backend = f"{{ req.hdr({RETURN_HEADER}) -m str {' '.join(others)} }}"
     return f"""backend files
     {patience}

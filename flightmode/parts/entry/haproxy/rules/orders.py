@@ -36,7 +36,7 @@ def _comparable_fields(orders: EntryOrders) -> tuple[object, ...]:
 
 
 def is_still_awaited(awaited_ago_s: float) -> bool:
-    """Whether a node's word that a command waits still counts.  The other nodes may not know of it."""
+    """Whether a node's notice that a command is waiting still applies.  The other nodes may not know of it."""
     return awaited_ago_s < REPORT_EVERY_S
 
 
@@ -44,6 +44,6 @@ def report_interval_s(report: EntryReport, news_ago_s: float, awaited_ago_s: flo
     """Return the time until the next report.  It is short while a command may be waiting."""
     if is_still_awaited(awaited_ago_s):
         return AWAITED_EVERY_S
-    drained = [each for each in report.apps if each.is_drained]
-    may_be_awaited = news_ago_s < HURRY_S or any(each.under_way for each in drained)
+    drained = [app for app in report.apps if app.is_drained]
+    may_be_awaited = news_ago_s < HURRY_S or any(app.under_way for app in drained)
     return HURRY_EVERY_S if may_be_awaited else REPORT_EVERY_S

@@ -28,7 +28,7 @@ def render_probe_answers(site: EntrySite, apps: str, servers: Sequence[str], las
     )
     return _render_lines(
         site,
-        *(f"http-request return status 200 if health !staging {each}" for each in vouches),
+        *(f"http-request return status 200 if health !staging {condition}" for condition in vouches),
         f"{_UNCHECKED} if health !staging {{ nbsrv({apps}) gt 0 }}",
         "http-request return status 503 if health !staging",
     )
@@ -66,4 +66,4 @@ def _name_variable(number: int) -> str:
 
 
 def _render_lines(site: EntrySite, *lines: str) -> str:
-    return "" if site.has_health_page else "".join(f"\n    {each}" for each in lines)
+    return "" if site.has_health_page else "".join(f"\n    {line}" for line in lines)

@@ -37,13 +37,13 @@ _READ_NAME: Final = (
 def render_staging_acl(staging: StagingSite | None, closed_names: Sequence[str], domains: Sequence[str]) -> str:
     """Render the ACL `staging` of the frontend `https`, and refuse the site's former names."""
     lines = [f"acl staging {_match_name(staging.domain, domains) if staging else 'always_false'}"]
-    lines += [f"http-request return {_GONE} if {{ {_match_name(each, domains)} }}" for each in closed_names]
+    lines += [f"http-request return {_GONE} if {{ {_match_name(name, domains)} }}" for name in closed_names]
     return "\n    ".join([*(_READ_NAME if staging or closed_names else ()), *lines])
 
 
 def _match_name(name: str, domains: Sequence[str]) -> str:
     """Match every spelling of a name, and its subdomains unless one of them is in `domains`."""
-    below = "" if any(each.endswith(f".{name}") for each in domains) else "(.*[.])?"
+    below = "" if any(domain.endswith(f".{name}") for domain in domains) else "(.*[.])?"
     return f"var(txn.name) -m reg -i '^{below}{name.replace('.', '[.]')}[.]*(:.*)?$'"
 
 

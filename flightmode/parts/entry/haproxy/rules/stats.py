@@ -52,33 +52,33 @@ def plan_runtime_commands(settings: EntrySettings, requests: EntryRequests, work
 
     Servers come back before others leave, so that no request finds none.
     """
-    wanted = sorted(server_weights(settings, requests).items(), key=lambda each: -each[1])
-    found = [
+    wanted = sorted(server_weights(settings, requests).items(), key=lambda server_weight: -server_weight[1])
+    commands = [
         f"set weight {server} {weight}"
         for server, weight in wanted
         if server in worker.rows and worker.rows[server].weight != weight
     ]
     is_on = requests.maintenance is not None
     if is_in_maintenance(worker) == is_on:
-        return found
+        return commands
     switch = f"set server {MAINTENANCE_SWITCH} state {'ready' if is_on else 'maint'}"
-    return [switch, *found] if is_on else [*found, switch]
+    return [switch, *commands] if is_on else [*commands, switch]
 
 
 def choose_upload_stops(workers: HaproxyWorkers, free_bytes: int) -> list[tuple[int, str]]:
     """Return the commands that end the uploads which would fill the disk, each with its pid."""
     return [
-        (each.pid, f"shutdown sessions server {server}")
-        for each in (workers.current, *workers.old)
+        (worker.pid, f"shutdown sessions server {server}")
+        for worker in (workers.current, *workers.old)
         for server in _COLLECTORS
-        if free_bytes < SPARE_BYTES and each.rows.get(server, HaproxyStatsRow()).under_way
+        if free_bytes < SPARE_BYTES and worker.rows.get(server, HaproxyStatsRow()).under_way
     ]
 
 
 def count_active_requests(workers: HaproxyWorkers, *names: str) -> int:
     """Count the requests at these servers or backends.  A silent worker counts as one."""
     everyone = (workers.current, *workers.old)
-    counts = (each.rows[name].under_way for each in everyone for name in names if name in each.rows)
+    counts = (worker.rows[name].under_way for worker in everyone for name in names if name in worker.rows)
     return sum(counts) + workers.silent
 
 
@@ -86,9 +86,9 @@ def read_app_states(
     settings: EntrySettings, workers: HaproxyWorkers, before: tuple[AppState, ...]
 ) -> tuple[AppState, ...]:
     """Describe each application.  Until a new worker has checked one, its state `before` holds."""
-    known = {each.machine: each for each in before}
+    known = {app.machine: app for app in before}
     apps = []
-    for machine in (each.name for each in settings.site.machines):
+    for machine in (listed.name for listed in settings.site.machines):
         row = workers.current.rows.get(server_name(machine))
         if row is None:
             continue
@@ -128,7 +128,7 @@ def _describe_down_reason(row: HaproxyStatsRow) -> str:
 
 @dataclass(frozen=True, slots=True)
 class RequestInterval:
-    """The customers' requests that ended between two looks."""
+    """The customers' requests that ended between two samples."""
 
     began_s: float
     requests: int
@@ -155,17 +155,18 @@ class RequestCounts:
 
     looked_s: float | None = None
     totals: Mapping[int, WorkerTotals] = field(default_factory=dict)
-    """Each worker's totals at the last look, by pid."""
+    """Each worker's totals at the last sample, by pid."""
     intervals: tuple[RequestInterval, ...] = ()
     failing_since_s: float | None = None
     failed_s: float = 0.0
-    """When a look last found a new failure."""
+    """When a sample last showed a new failure."""
     ever: RequestInterval = RequestInterval(0.0, 0, 0)
-    """All requests since the first look."""
+    """All requests since the first sample."""
 
     def lifetime_totals(self, process: str) -> TrafficTotals:
         """Return `ever` for the nodes' records."""
-        ever, running_s = self.ever, round((self.looked_s or 0.0) - self.ever.began_s, 3)
+        ever = self.ever
+        running_s = round((self.looked_s or 0.0) - self.ever.began_s, 3)
         return TrafficTotals(process, running_s, max(ever.requests - ever.failed, 0), ever.failed)
 
     @property
@@ -185,8 +186,8 @@ class RequestCounts:
 
 
 def update_request_counts(before: RequestCounts, workers: HaproxyWorkers, now_s: float) -> RequestCounts:
-    """Add one look.  Each worker counts from zero, and the first look is only the baseline."""
-    totals = {each.pid: _worker_request_totals(each) for each in (workers.current, *workers.old)}
+    """Add one sample.  Each worker counts from zero, and the first sample is only the baseline."""
+    totals = {worker.pid: _worker_request_totals(worker) for worker in (workers.current, *workers.old)}
     if before.looked_s is None:
         return RequestCounts(now_s, totals, ever=RequestInterval(now_s, 0, 0))
     interval = _subtract_totals(totals, before.totals, before.looked_s)
@@ -195,11 +196,11 @@ def update_request_counts(before: RequestCounts, workers: HaproxyWorkers, now_s:
     requests = interval.requests
     failed = interval.failed
     intervals = (*before.intervals, interval)
-    intervals = tuple(each for each in intervals if now_s - each.began_s <= WINDOW_S)
+    intervals = tuple(kept for kept in intervals if now_s - kept.began_s <= WINDOW_S)
     since_s = before.failing_since_s
     if failed and since_s is None:
         since_s = before.looked_s
-    if (requests and not failed) or not any(each.failed for each in intervals):
+    if (requests and not failed) or not any(kept.failed for kept in intervals):
         since_s = None
     # A silent worker may answer again, and must not count twice then.
     totals = {**before.totals, **totals} if workers.silent else totals
@@ -211,7 +212,10 @@ def _subtract_totals(
     totals: Mapping[int, WorkerTotals], before: Mapping[int, WorkerTotals], began_s: float
 ) -> RequestInterval:
     """Sum up all workers first, because after a reload one worker refuses the requests of another."""
-    requests = failed = refused = served_ordinary = 0
+    requests = 0
+    failed = 0
+    refused = 0
+    served_ordinary = 0
     for pid, latest in totals.items():
         earlier = before.get(pid, WorkerTotals())
         if latest.requests < earlier.requests:
@@ -239,9 +243,9 @@ def _count_successes(worker: HaproxyWorker, *backends: str) -> int:
 
 def _worker_request_totals(worker: HaproxyWorker) -> WorkerTotals:
     rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, BODIES)]
-    answered = sum(each.answered for each in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
+    answered = sum(row.answered for row in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
     # The backend's count includes its servers'.  The rest timed out in the queue.
     refused = worker.rows.get(HEAVY_LANE, HaproxyStatsRow()).unconnected
     refused -= sum(server.unconnected for server in _list_heavy_servers(worker))
     served_ordinary = _count_successes(worker, APPS, OVERFLOW_LANE) - _count_successes(worker, "probes")
-    return WorkerTotals(answered, sum(each.failed for each in rows), refused, served_ordinary)
+    return WorkerTotals(answered, sum(row.failed for row in rows), refused, served_ordinary)

@@ -23,11 +23,11 @@ class AddressHealth:
 
     def nodes_seeing_failure(self, for_s: float = 0.0) -> tuple[str, ...]:
         """Return the nodes that have seen it fail for that long."""
-        return tuple(n for n, look in self.looks if not look.is_healthy and look.for_s >= for_s)
+        return tuple(node for node, look in self.looks if not look.is_healthy and look.for_s >= for_s)
 
     def nodes_seeing_success(self, for_s: float = 0.0) -> tuple[str, ...]:
         """Return the nodes that have seen it healthy for that long."""
-        return tuple(n for n, look in self.looks if look.is_healthy and look.for_s >= for_s)
+        return tuple(node for node, look in self.looks if look.is_healthy and look.for_s >= for_s)
 
     def is_down(self, after_s: float) -> bool:
         """Whether two nodes have seen it fail for that long."""
@@ -54,18 +54,21 @@ def health_by_address(site: EntrySite, probes: Sequence[EntryProbes]) -> dict[st
     A node without IPv6 judges a machine's IPv6 address by its IPv4 address, and the other way
     round.  Otherwise a dead machine would keep that address.
     """
-    found = {}
+    health = {}
     for machine in site.machines:
         for address in machine.addresses:
-            looks = ((each.node, _find_probe_result(each, (address, *machine.addresses))) for each in probes)
+            looks = (
+                (node_probes.node, _find_probe_result(node_probes, (address, *machine.addresses)))
+                for node_probes in probes
+            )
             known = tuple((node, look) for node, look in looks if look is not None)
-            found[address] = AddressHealth(address, machine.name, known)
-    return found
+            health[address] = AddressHealth(address, machine.name, known)
+    return health
 
 
 def _find_probe_result(probes: EntryProbes, addresses: Iterable[str]) -> AddressProbe | None:
-    looks = {each.address: each for each in probes.looks}
-    return next((looks[each] for each in addresses if each in looks), None)
+    looks = {look.address: look for look in probes.looks}
+    return next((looks[address] for address in addresses if address in looks), None)
 
 
 class ProbeFreshness:
@@ -80,9 +83,10 @@ class ProbeFreshness:
 
     def filter_fresh(self, probes: Sequence[EntryProbes], now_s: float, wall_s: float) -> tuple[EntryProbes, ...]:
         """Return those of the probes, just read from etcd, that count."""
-        last_s, self._looked_s = self._looked_s, now_s
-        for each in probes:
-            if each.node not in self._seen or self._seen[each.node][0] != each:
-                since_s = now_s - abs(wall_s - each.wall_s)
-                self._seen[each.node] = each, since_s if last_s is None else max(since_s, last_s)
-        return tuple(each for each in probes if now_s - self._seen[each.node][1] < FRESH_S)
+        last_s = self._looked_s
+        self._looked_s = now_s
+        for node_probes in probes:
+            if node_probes.node not in self._seen or self._seen[node_probes.node][0] != node_probes:
+                since_s = now_s - abs(wall_s - node_probes.wall_s)
+                self._seen[node_probes.node] = node_probes, since_s if last_s is None else max(since_s, last_s)
+        return tuple(node_probes for node_probes in probes if now_s - self._seen[node_probes.node][1] < FRESH_S)

@@ -22,20 +22,21 @@ _API_CHANGE_S: Final = 30
 def merge_overviews(overviews: Sequence[EntryOverview]) -> EntryOverview:
     """Combine the nodes' answers: the newest records, and each entry's newest report."""
     best = min(overviews, key=_staleness_key)
-    heard: dict[str, LatestEntryReport] = {}
-    for each in sorted((e for one in overviews for e in one.entries), key=lambda e: e.ago_s):
-        heard.setdefault(each.report.machine, each)
-    return replace(best, entries=tuple(heard[name] for name in sorted(heard)))
+    latest_by_machine: dict[str, LatestEntryReport] = {}
+    reports = [latest for overview in overviews for latest in overview.entries]
+    for latest in sorted(reports, key=lambda report: report.ago_s):
+        latest_by_machine.setdefault(latest.report.machine, latest)
+    return replace(best, entries=tuple(latest_by_machine[name] for name in sorted(latest_by_machine)))
 
 
-def _staleness_key(seen: EntryOverview) -> tuple[bool, int, float]:
-    ago_s = inf if seen.records_ago_s is None else seen.records_ago_s
-    return not has_fresh_records(seen), -seen.wishes_revision, ago_s
+def _staleness_key(overview: EntryOverview) -> tuple[bool, int, float]:
+    ago_s = inf if overview.records_ago_s is None else overview.records_ago_s
+    return not has_fresh_records(overview), -overview.wishes_revision, ago_s
 
 
-def has_fresh_records(seen: EntryOverview) -> bool:
+def has_fresh_records(overview: EntryOverview) -> bool:
     """Whether etcd has recently confirmed the wishes, the probes and the ledger."""
-    return seen.records_ago_s is not None and seen.records_ago_s <= RECORDS_FRESH_S
+    return overview.records_ago_s is not None and overview.records_ago_s <= RECORDS_FRESH_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,17 +50,20 @@ class EntriesByLiveness:
     """They may serve customers.  Each with a sentence that says why nobody knows."""
 
 
-def classify_entries(seen: EntryOverview) -> EntriesByLiveness:
+def classify_entries(overview: EntryOverview) -> EntriesByLiveness:
     """Sort the entries.  Silence alone proves nothing: HAProxy serves without its controller."""
-    heard = {each.report.machine: each for each in seen.entries}
-    health = health_by_address(seen.site, seen.probes if has_fresh_records(seen) else ())
-    living, down, unknown = {}, [], {}
-    for machine in seen.site.machines:
-        name, last = machine.name, heard.get(machine.name)
+    latest_by_machine = {latest.report.machine: latest for latest in overview.entries}
+    health = health_by_address(overview.site, overview.probes if has_fresh_records(overview) else ())
+    living = {}
+    down = []
+    unknown = {}
+    for machine in overview.site.machines:
+        name = machine.name
+        last = latest_by_machine.get(machine.name)
         report = last.report if last is not None and last.ago_s <= REPORT_FRESH_S else None
         if report is not None and report.is_running:
             living[name] = report
-        elif all(_is_entry_down(health[each], seen.site.after_s) for each in machine.addresses):
+        elif all(_is_entry_down(health[address], overview.site.after_s) for address in machine.addresses):
             down.append(name)
         elif report is not None:
             unknown[name] = f"HAProxy on {name} does not answer: {report.problem or 'no reason'}"
@@ -73,81 +77,85 @@ def _is_entry_down(health: AddressHealth, after_s: float) -> bool:
     return health.is_down(after_s) and not any(look.is_reached for _, look in health.looks)
 
 
-def longest_ttl_s(seen: EntryOverview) -> int:
+def longest_ttl_s(overview: EntryOverview) -> int:
     """Return how long clients may remember an address that left now.  0: DNS is unmanaged."""
-    if seen.site.ttl_s is None:
+    if overview.site.ttl_s is None:
         return 0
-    ttls_s = (each.ttl_s or 0 for each in seen.dns.records)
-    return max([seen.site.ttl_s, ceil(old_ttl_left_s(seen)), *ttls_s])
+    ttls_s = (records.ttl_s or 0 for records in overview.dns.records)
+    return max([overview.site.ttl_s, ceil(old_ttl_left_s(overview)), *ttls_s])
 
 
-def old_ttl_left_s(seen: EntryOverview) -> float:
+def old_ttl_left_s(overview: EntryOverview) -> float:
     """Return how much longer clients may have the records from before their TTL was shortened."""
-    return max(seen.dns.cached_until_wall_s - seen.wall_s, 0.0)
+    return max(overview.dns.cached_until_wall_s - overview.wall_s, 0.0)
 
 
-def cache_time_left_s(seen: EntryOverview, address: str, seen_out_s: float | None = None) -> float:
+def cache_time_left_s(overview: EntryOverview, address: str, seen_out_s: float | None = None) -> float:
     """Return how much longer clients may remember an address that is out of DNS.
 
     `seen_out_s` is how long the caller has seen it out.  Without it, an address whose removal the
     ledger does not list counts as long gone.
     """
-    left_s = [old_ttl_left_s(seen)]
-    for records in (each for each in seen.dns.records if each.kind == dns_record_type(address)):
-        changes = [e for e in seen.dns.changes if (e.name, e.address) == (records.name, address)]
-        out_s = [seen.wall_s - each.wall_s for each in changes[-1:] if not each.is_added]
+    left_s = [old_ttl_left_s(overview)]
+    for records in overview.dns.records:
+        if records.kind != dns_record_type(address):
+            continue
+        changes = [
+            change for change in overview.dns.changes if (change.name, change.address) == (records.name, address)
+        ]
+        out_s = [overview.wall_s - change.wall_s for change in changes[-1:] if not change.is_added]
         out_s += [] if seen_out_s is None else [seen_out_s]
-        left_s.append(client_cache_time_s(seen) - max(out_s, default=inf))
+        left_s.append(client_cache_time_s(overview) - max(out_s, default=inf))
     return max(left_s)
 
 
-def client_cache_time_s(seen: EntryOverview) -> float:
+def client_cache_time_s(overview: EntryOverview) -> float:
     """Return how long clients may use an address after the provider has confirmed its removal.
 
     The TTL only begins when the last name server has the change.  The trials have measured that.
     """
-    measured = (took_s or 0 for each in seen.trials for _, took_s in each.servers)
-    return longest_ttl_s(seen) + round(max([seen.site.publish_s, *measured]))
+    measured = (took_s or 0 for trial in overview.trials for _, took_s in trial.servers)
+    return longest_ttl_s(overview) + round(max([overview.site.publish_s, *measured]))
 
 
-def dns_change_time_s(seen: EntryOverview, addresses: Sequence[str]) -> int:
+def dns_change_time_s(overview: EntryOverview, addresses: Sequence[str]) -> int:
     """Return how long the provider may take to add or remove these addresses, one name after another."""
-    is_immediate = seen.site.publish_s == 0
-    return 0 if is_immediate else _API_CHANGE_S * len(seen.site.domains) * len(addresses)
+    is_immediate = overview.site.publish_s == 0
+    return 0 if is_immediate else _API_CHANGE_S * len(overview.site.domains) * len(addresses)
 
 
-def machine_addresses(seen: EntryOverview, machine: str) -> tuple[str, ...]:
+def machine_addresses(overview: EntryOverview, machine: str) -> tuple[str, ...]:
     """Return the public addresses of a machine."""
-    return tuple(address for address, name in seen.site.machine_by_address.items() if name == machine)
+    return tuple(address for address, name in overview.site.machine_by_address.items() if name == machine)
 
 
-def record_sets_for_address(seen: EntryOverview, address: str) -> tuple[DnsRecordSet, ...] | None:
+def record_sets_for_address(overview: EntryOverview, address: str) -> tuple[DnsRecordSet, ...] | None:
     """Return the records of each domain where this address belongs.  None: some are unknown."""
-    if not has_fresh_records(seen) or seen.wall_s - seen.dns.wall_s > LEDGER_FRESH_S:
+    if not has_fresh_records(overview) or overview.wall_s - overview.dns.wall_s > LEDGER_FRESH_S:
         return None
-    known = {each.name: each for each in seen.dns.records if each.kind == dns_record_type(address)}
-    if not known.keys() >= set(seen.site.domains):
+    known = {records.name: records for records in overview.dns.records if records.kind == dns_record_type(address)}
+    if not known.keys() >= set(overview.site.domains):
         return None
-    return tuple(known[name] for name in seen.site.domains)
+    return tuple(known[name] for name in overview.site.domains)
 
 
-def is_address_in_dns(seen: EntryOverview, address: str) -> bool | None:
+def is_address_in_dns(overview: EntryOverview, address: str) -> bool | None:
     """Whether every domain has this address.  None: unknown."""
-    records = record_sets_for_address(seen, address)
-    return None if records is None else all(address in each.values for each in records)
+    records = record_sets_for_address(overview, address)
+    return None if records is None else all(address in record_set.values for record_set in records)
 
 
-def list_address_changes(seen: EntryOverview) -> list[AddressChange]:
+def list_address_changes(overview: EntryOverview) -> list[AddressChange]:
     """List the changes of DNS and the moves of the floating address, oldest first."""
-    found = [
-        AddressChange(each.wall_s, each.node, f"moved {seen.floating.address} to {each.machine}", each.why)
-        for each in seen.floating.moves
+    changes = [
+        AddressChange(move.wall_s, move.node, f"moved {overview.floating.address} to {move.machine}", move.why)
+        for move in overview.floating.moves
     ]
-    for each in seen.dns.changes:
-        address = f"{each.address} ({each.machine})" if each.machine else each.address
-        what = f"added {address} to" if each.is_added else f"removed {address} from"
-        found.append(AddressChange(each.wall_s, each.node, f"{what} {each.name}", each.why))
-    return sorted(found, key=lambda each: each.wall_s)
+    for change in overview.dns.changes:
+        address = f"{change.address} ({change.machine})" if change.machine else change.address
+        what = f"added {address} to" if change.is_added else f"removed {address} from"
+        changes.append(AddressChange(change.wall_s, change.node, f"{what} {change.name}", change.why))
+    return sorted(changes, key=lambda change: change.wall_s)
 
 
 def is_app_up(machine: str, reports: Mapping[str, EntryReport]) -> bool | None:
@@ -155,8 +163,8 @@ def is_app_up(machine: str, reports: Mapping[str, EntryReport]) -> bool | None:
 
     Its own entry decides, because the others can't tell it from a broken link.
     """
-    judges = (reports[machine],) if machine in reports else reports.values()
-    views = [app.is_up for each in judges for app in each.apps if app.machine == machine]
+    reporters = (reports[machine],) if machine in reports else reports.values()
+    views = [app.is_up for report in reporters for app in report.apps if app.machine == machine]
     return any(views) if views else None
 
 

@@ -43,18 +43,22 @@ class ProbeStreaks:
         """
         if ended_s - self._ended_s > 3 * EVERY_S:
             # A node that was frozen knows nothing about that time.
-            self._since_s, began_s = {}, max(began_s, ended_s - EVERY_S)
-        self._ended_s, last, self._since_s = ended_s, self._since_s, {}
+            self._since_s = {}
+            began_s = max(began_s, ended_s - EVERY_S)
+        self._ended_s = ended_s
+        last = self._since_s
+        self._since_s = {}
         looks = []
-        for address, found in results.items():
-            each = found if found != UNCHECKED else _continue_streak(address, last)
-            if each is None:
+        for address, probed in results.items():
+            result = probed if probed != UNCHECKED else _continue_streak(address, last)
+            if result is None:
                 continue
-            key = address, each.is_healthy
-            self._since_s[key] = since_s = last.get(key, began_s)
+            key = address, result.is_healthy
+            since_s = last.get(key, began_s)
+            self._since_s[key] = since_s
             # One slow success must not pass for a streak.
-            for_s = round((began_s if each.is_healthy else ended_s) - since_s, 2)
-            looks.append(AddressProbe(address, each.is_healthy, for_s, each.evidence, each.is_reached))
+            for_s = round((began_s if result.is_healthy else ended_s) - since_s, 2)
+            looks.append(AddressProbe(address, result.is_healthy, for_s, result.evidence, result.is_reached))
         return tuple(looks)
 
 
@@ -66,13 +70,14 @@ def _continue_streak(address: str, streaks: Container[tuple[str, bool]]) -> Prob
 
 def has_recent_failure(looks: tuple[AddressProbe, ...], after_s: float) -> bool:
     """Whether an address has begun to fail so recently that every second counts."""
-    return any(not each.is_healthy and each.for_s < after_s + _DECIDED_S for each in looks)
+    return any(not look.is_healthy and look.for_s < after_s + _DECIDED_S for look in looks)
 
 
 def should_publish(
     looks: tuple[AddressProbe, ...], last: tuple[AddressProbe, ...], ago_s: float, after_s: float
 ) -> bool:
-    """Whether to publish these looks.  An idle cluster writes to etcd rarely."""
-    results = [[(each.address, each.is_healthy) for each in some] for some in (looks, last)]
-    is_young = any(each.for_s < after_s + _DECIDED_S for each in looks)
-    return results[0] != results[1] or is_young or ago_s >= _QUIET_EVERY_S
+    """Whether to publish these results.  An idle cluster writes to etcd rarely."""
+    results = [(look.address, look.is_healthy) for look in looks]
+    last_results = [(look.address, look.is_healthy) for look in last]
+    is_young = any(look.for_s < after_s + _DECIDED_S for look in looks)
+    return results != last_results or is_young or ago_s >= _QUIET_EVERY_S

@@ -38,11 +38,11 @@ class EntryMachineFacts:
 
     @property
     def works(self) -> bool:
-        return all(each.works for each in self.addresses)
+        return all(health.works for health in self.addresses)
 
     def dead_addresses(self, for_s: float = DEAD_S) -> tuple[AddressHealth, ...]:
         """Return the addresses that two nodes have seen fail for that long."""
-        return tuple(each for each in self.addresses if each.is_down(for_s))
+        return tuple(health for health in self.addresses if health.is_down(for_s))
 
 
 @dataclass(frozen=True)
@@ -62,21 +62,21 @@ class SiteFacts:
 
     @cached_property
     def machines(self) -> tuple[EntryMachineFacts, ...]:
-        seen = self.seen
-        heard = {each.report.machine: each for each in seen.entries}
-        drains = {each.machine: each for each in seen.wishes.drains}
+        overview = self.seen
+        latest_by_machine = {latest.report.machine: latest for latest in overview.entries}
+        drains = {drain.machine: drain for drain in overview.wishes.drains}
         return tuple(
             EntryMachineFacts(
-                each.name,
-                tuple(self.health_by_address[address] for address in each.addresses),
-                heard.get(each.name),
-                self.reports.get(each.name),
-                is_app_up(each.name, self.reports),
-                drains.get(each.name),
-                each.name in drains and self.seconds_since(drains[each.name].wall_s) < PLANNED_S,
-                _any_or_unknown(*map(self.is_in_dns, each.addresses)),
+                machine.name,
+                tuple(self.health_by_address[address] for address in machine.addresses),
+                latest_by_machine.get(machine.name),
+                self.reports.get(machine.name),
+                is_app_up(machine.name, self.reports),
+                drains.get(machine.name),
+                machine.name in drains and self.seconds_since(drains[machine.name].wall_s) < PLANNED_S,
+                _any_or_unknown(*map(self.is_in_dns, machine.addresses)),
             )
-            for each in seen.site.machines
+            for machine in overview.site.machines
         )
 
     def seconds_since(self, wall_s: float) -> float:
@@ -88,13 +88,17 @@ class SiteFacts:
         site = self.seen.site
         if site.ttl_s is None:
             return None
-        known = {e.name: address in e.values for e in self.seen.dns.records if e.kind == dns_record_type(address)}
+        known = {
+            records.name: address in records.values
+            for records in self.seen.dns.records
+            if records.kind == dns_record_type(address)
+        }
         return _any_or_unknown(*(known.get(name) for name in site.domains))
 
     @property
     def is_probed(self) -> bool:
         """Whether enough nodes probe every address to find it dead."""
-        return all(len(each.looks) >= VOTES for each in self.health_by_address.values())
+        return all(len(health.looks) >= VOTES for health in self.health_by_address.values())
 
     @property
     def has_spare(self) -> bool:
@@ -102,29 +106,29 @@ class SiteFacts:
 
         What is unknown counts as present, because it has a finding of its own.
         """
-        alive = [each for each in self.machines if each.report is not None or not each.dead_addresses()]
-        apps = [each for each in alive if each.app_is_up is not False and each.drain is None]
-        return len(apps) >= 2 and sum(not each.dead_addresses() for each in self.machines) >= 2
+        alive = [machine for machine in self.machines if machine.report is not None or not machine.dead_addresses()]
+        apps = [machine for machine in alive if machine.app_is_up is not False and machine.drain is None]
+        return len(apps) >= 2 and sum(not machine.dead_addresses() for machine in self.machines) >= 2
 
     @property
     def was_never_up(self) -> bool:
         """Whether no address works, and nothing shows that one ever did."""
-        seen = self.seen
-        if not has_fresh_records(seen) or any(each.works for each in self.health_by_address.values()):
+        overview = self.seen
+        if not has_fresh_records(overview) or any(health.works for health in self.health_by_address.values()):
             return False
-        if seen.site.has_own_certificate:
-            return seen.site.ttl_s is not None and not seen.dns.changes and not seen.dns.owned
-        served = (each.report.fingerprint for each in seen.entries)
-        return not seen.dns.changes and not seen.certificate.fingerprint and not any(served)
+        if overview.site.has_own_certificate:
+            return overview.site.ttl_s is not None and not overview.dns.changes and not overview.dns.owned
+        served = (latest.report.fingerprint for latest in overview.entries)
+        return not overview.dns.changes and not overview.certificate.fingerprint and not any(served)
 
     @property
     def maintenance_s(self) -> float | None:
         """How long maintenance has been on, or None.  Without etcd, the entries tell."""
-        seen = self.seen
-        if seen.wishes.maintenance is not None:
-            return self.seconds_since(seen.wishes.maintenance.wall_s)
-        is_shown = any(each.in_maintenance for each in self.reports.values())
-        return seen.listened_s if is_shown and not has_fresh_records(seen) else None
+        overview = self.seen
+        if overview.wishes.maintenance is not None:
+            return self.seconds_since(overview.wishes.maintenance.wall_s)
+        is_shown = any(report.in_maintenance for report in self.reports.values())
+        return overview.listened_s if is_shown and not has_fresh_records(overview) else None
 
     @property
     def in_maintenance(self) -> bool:
@@ -137,13 +141,13 @@ class SiteFacts:
 
     def is_bypassed(self, machine: EntryMachineFacts) -> bool:
         """Whether no request reaches that machine's application, while another one serves."""
-        views = [a for e in self.reports.values() for a in e.apps if a.machine == machine.name]
-        if not views or any(each.is_up and not each.is_drained for each in views):
+        views = [app for report in self.reports.values() for app in report.apps if app.machine == machine.name]
+        if not views or any(app.is_up and not app.is_drained for app in views):
             return False
         # An entry that is only cut off from the others still serves its own customers.
         is_closed = machine.in_dns is False or bool(machine.dead_addresses(0.0)) or machine.is_planned
-        others = (each for each in self.machines if each is not machine and each.drain is None)
-        return (machine.report is not None or is_closed) and any(e.app_is_up for e in others)
+        others = (other for other in self.machines if other is not machine and other.drain is None)
+        return (machine.report is not None or is_closed) and any(other.app_is_up for other in others)
 
 
 def site_facts_of(evidence: CustomerEvidence) -> SiteFacts | None:

@@ -16,7 +16,7 @@ from flightmode.model.web.entry import (
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
 from flightmode.parts.entry.drain.rules.progress import list_drain_waits, list_undrain_waits
-from flightmode.parts.entry.floating.rules import holder as floating_holder_choice
+from flightmode.parts.entry.floating.rules import holder as rules
 
 AMS, FRA, ADDRESS = "192.0.2.1", "192.0.2.2", "203.0.113.9"
 MACHINES = (EntryMachine("ams", "ams", ("2001:db8::1", AMS)), EntryMachine("fra", "fra", (FRA,)))
@@ -33,9 +33,7 @@ def probes(node: str, ams: float = 60, fra: float = 60, floating: float = 60) ->
 
 
 def moves_to(holder: str, *seen: EntryProbes, drained: tuple[MachineDrain, ...] = ()) -> str | None:
-    move = floating_holder_choice.choose_next_holder(
-        floating_holder_choice.health_by_machine(SITE, seen), EntryRequests(drained), holder, 5.0
-    )
+    move = rules.choose_next_holder(rules.health_by_machine(SITE, seen), EntryRequests(drained), holder, 5.0)
     return None if move is None else move[0]
 
 
@@ -82,20 +80,20 @@ def test_the_first_holder_is_healthy_and_not_drained() -> None:
     ],
 )
 def test_only_outsiders_that_reach_the_holder_judge_the_address(seen: tuple[EntryProbes, ...], why: str) -> None:
-    assert floating_holder_choice.explain_dead_address(SITE, seen, "ams", 5.0) == why
+    assert rules.explain_dead_address(SITE, seen, "ams", 5.0) == why
 
 
 def test_the_pauses_grow_but_stay_short_while_something_is_wrong() -> None:
-    assert [floating_holder_choice.hook_interval_s(HELD, s, is_unanswered=False) for s in (0, 40, 9e9)] == [10, 40, 600]
-    assert floating_holder_choice.hook_interval_s(HELD, 9e9, is_unanswered=True) == 30
+    assert [rules.hook_interval_s(HELD, s, is_unanswered=False) for s in (0, 40, 9e9)] == [10, 40, 600]
+    assert rules.hook_interval_s(HELD, 9e9, is_unanswered=True) == 30
     failing = replace(HELD, problem="locked")
-    assert [floating_holder_choice.hook_interval_s(failing, s, is_unanswered=False) for s in (0, 9e9)] == [2, 30]
+    assert [rules.hook_interval_s(failing, s, is_unanswered=False) for s in (0, 9e9)] == [2, 30]
 
 
 def test_a_repeated_call_records_no_second_move() -> None:
-    once = floating_holder_choice.confirm_holder(replace(HELD, holder="", problem="locked", problem_wall_s=1.0), 5.0)
+    once = rules.confirm_holder(replace(HELD, holder="", problem="locked", problem_wall_s=1.0), 5.0)
     assert (once.holder, once.problem, len(once.moves)) == ("ams", "", 1)
-    assert floating_holder_choice.confirm_holder(once, 9.0).moves == once.moves
+    assert rules.confirm_holder(once, 9.0).moves == once.moves
 
 
 def overview(site: EntrySite, record: FloatingRecord, announces: bool | None = None) -> EntryOverview:
