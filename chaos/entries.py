@@ -24,9 +24,9 @@ from typing import Any, Final
 from flightmode.model.web import nginx_paths
 from flightmode.model.web.entry import EntryMachine, EntrySite
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
+from flightmode.parts.entry.haproxy.accepted_config import PROGRAM
 from flightmode.parts.entry.haproxy.master_socket import SOCKET
 from flightmode.parts.entry.haproxy.rules.nginx_config import render_nginx_config
-from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.entry_certificates import issue_entry_certificate
 from flightmode.pki.private_files import make_private_directory, write_private

@@ -12,7 +12,8 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.local.formatting import format_time
-from flightmode.parts.entry.drain.rules.progress import find_app_state, find_drain, list_readiness_waits
+from flightmode.parts.entry.checks.rules.readiness import list_readiness_waits
+from flightmode.parts.entry.drain.rules.progress import find_app_state, find_drain
 from flightmode.parts.entry.floating.rules.progress import floating_address_holder
 from flightmode.parts.entry.state.rules.address_health import health_by_address
 from flightmode.parts.entry.state.rules.overview import (

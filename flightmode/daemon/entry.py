@@ -19,7 +19,7 @@ from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import DIRECTORY, EntrySettings
 from flightmode.parts.drills.fault.runner_client import local_fault_client
 from flightmode.parts.entry.floating.announcer import AnycastAnnouncer, load_anycast_hook
-from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
+from flightmode.parts.entry.haproxy.accepted_config import PROGRAM, EntryStateDir
 from flightmode.parts.entry.haproxy.access_log import AccessLogCollector
 from flightmode.parts.entry.haproxy.controller import EntryController
 from flightmode.parts.entry.haproxy.drill_fault_relay import DrillFaultRelay
@@ -32,7 +32,6 @@ from flightmode.parts.entry.haproxy.provisioned_files import (
     read_settings,
 )
 from flightmode.parts.entry.haproxy.rules.config import plan_marker_backend
-from flightmode.parts.entry.haproxy.validate import PROGRAM
 from flightmode.path_exists import path_exists
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.process.systemd_watchdog import feed_watchdog

@@ -31,10 +31,10 @@ from flightmode.model.web.entry import (
     mark_as_probe,
 )
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.parts.entry.certificates.provision import read_extra_roots
 from flightmode.parts.entry.checks.readiness import PublicUrlProblem
 from flightmode.parts.entry.dns.authoritative_servers import AuthoritativeServers
 from flightmode.parts.entry.dns.resolve import resolve_addresses
-from flightmode.parts.entry.provision.operator_files import read_extra_roots
 from flightmode.steward.website_probe import FAILURES, describe_request_error
 
 WITHIN_S: Final = 10.0

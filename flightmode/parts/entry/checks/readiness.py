@@ -9,7 +9,7 @@ from typing import Final
 from flightmode.model.web.entry import EntrySite
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.parts.entry.drain.rules.progress import list_readiness_waits
+from flightmode.parts.entry.checks.rules.readiness import list_readiness_waits
 from flightmode.parts.entry.state.node_requests import EntryWaitResult, fetch_overview, wait_for_rule
 from flightmode.parts.entry.state.rules.overview import PendingCondition
 

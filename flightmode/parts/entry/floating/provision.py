@@ -6,13 +6,12 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import floating_address_of
-from flightmode.errors import EntryFileWrong
 from flightmode.model.text.text_file import decode_text_file
 from flightmode.model.web.entry_controller_settings import USER
 from flightmode.model.web.floating_address import CLOUDS, OWN_HOOK, SECRET, FloatingSettings
+from flightmode.parts.entry.file_errors import wrong_file_error
 from flightmode.pki import read_private_text
 from flightmode.provision.desired.systemd_units import quote_argument
-from flightmode.shell_template import sh
 
 _ELF: Final = b"\x7fELF"
 
@@ -31,10 +30,8 @@ def read_hook_files(config: Config, home: Path, *, of_entry: bool) -> dict[str, 
     if text:
         files[SECRET if of_entry else f"secrets/{SECRET}"] = f"{text}\n".encode()
     elif floating.hook in CLOUDS:
-        raise EntryFileWrong(
-            f"{secret} is missing or empty: entry.floating needs the API token for {floating.hook}",
-            hint=sh(t"sensible-editor {secret}"),
-        )
+        problem = f"{secret} is missing or empty: entry.floating needs the API token for {floating.hook}"
+        raise wrong_file_error(secret, problem)
     return files
 
 
@@ -51,8 +48,7 @@ def _read_hook_program(path: Path) -> bytes:
         why = wrong.strerror or str(wrong)
     except ValueError as wrong:
         why = str(wrong)
-    text = f'entry.floating.hook = "own" needs the program {path}: {why}'
-    raise EntryFileWrong(text, hint=sh(t"sensible-editor {path}"))
+    raise wrong_file_error(path, f'entry.floating.hook = "own" needs the program {path}: {why}')
 
 
 def hook_packages(floating: FloatingSettings | None) -> tuple[str, ...]:

@@ -2,20 +2,25 @@
 
 import asyncio
 import os
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import EntryFilesUnusable, RecordUnreadable
+from flightmode import process
+from flightmode.errors import EntryFilesUnusable, HaproxyRefuses, RecordUnreadable
 from flightmode.model.web.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.rules.config import render_haproxy_config
-from flightmode.parts.entry.haproxy.validate import PROGRAM, validate_config
 from flightmode.pki.private_files import make_private_directory, write_private
 from flightmode.process import durable_write
 from flightmode.process.file_lock import try_lock_file
 from flightmode.shell_template import sh
 from flightmode.store import codec
+
+PROGRAM: Final = "/usr/sbin/haproxy"
+_CHECK_WITHIN_S: Final = 30.0
+_ALERT: Final = re.compile(r"^\[ALERT\][^:]*: (?:config : )?(.*)", re.MULTILINE)
 
 
 class EntryStateDir:
@@ -72,7 +77,7 @@ class EntryStateDir:
         if not self.is_config_current(plan):
             candidate = self._path / "candidate.cfg"
             write_private(candidate, render_haproxy_config(plan))
-            await validate_config(candidate, self._program)
+            await _check_with_haproxy(candidate, self._program)
             # The plan comes first.  After a crash in between, it is rendered again.
             write_private(self._plan, codec.dump(plan))
             durable_write.rename(candidate, self.config)
@@ -81,7 +86,7 @@ class EntryStateDir:
 
     async def validate_config(self) -> None:
         """Validate haproxy.cfg as it is.  Raises HaproxyRefuses."""
-        await validate_config(self.config, self._program)
+        await _check_with_haproxy(self.config, self._program)
 
     def prune_old_files(self, plan: HaproxyPlan) -> None:
         """Delete the files of earlier and of refused plans.  Some hold private keys."""
@@ -97,3 +102,17 @@ class EntryStateDir:
         """Leave the controller's problem for `--check`."""
         if problem != self.read_problem():
             write_private(self._problem, problem)
+
+
+async def _check_with_haproxy(path: Path, program: str = PROGRAM) -> None:
+    """Run `haproxy -c`, which also loads the certificates and the page.  Raises HaproxyRefuses."""
+    try:
+        ended = await process.run_program((program, "-c", "-f", str(path)), {}, within_s=_CHECK_WITHIN_S)
+    except TimeoutError:
+        raise HaproxyRefuses(f"`haproxy -c` did not end within {_CHECK_WITHIN_S:g} s") from None
+    except OSError as wrong:
+        text = f"{program} can't be started: {wrong.strerror}"
+        raise HaproxyRefuses(text, hint="sudo apt-get install haproxy") from None
+    if ended.status != 0:
+        alerts = _ALERT.findall(ended.complaint) or [f"`haproxy -c` exits with {ended.status}"]
+        raise HaproxyRefuses(f"HAProxy refuses it: {alerts[0].strip()}")

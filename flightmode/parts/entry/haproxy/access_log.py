@@ -17,8 +17,13 @@ from flightmode.model.web.access_log import SOCKET, LoggedRequest
 from flightmode.model.web.entry import EntryReport, EntryRequests, EntrySite
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.parts.entry.haproxy.access_log_files import AccessLogFiles
-from flightmode.parts.entry.haproxy.rules.access_log import DATAGRAM_BYTES, format_line, format_time, parse_datagram
-from flightmode.parts.entry.haproxy.rules.access_log_gaps import LostRequests
+from flightmode.parts.entry.haproxy.rules.access_log import (
+    DATAGRAM_BYTES,
+    LostRequests,
+    format_line,
+    format_time,
+    parse_datagram,
+)
 from flightmode.parts.entry.haproxy.rules.lanes_traffic import Refusals, WaitingTimes, name_client, name_page
 from flightmode.parts.entry.haproxy.rules.stats import SPARE_BYTES
 from flightmode.process.background_tasks import start_lasting_task

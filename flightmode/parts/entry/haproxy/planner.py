@@ -15,11 +15,7 @@ from flightmode.model.web.entry import EntryOrders
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import HaproxyPlan
 from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
-from flightmode.parts.entry.haproxy.provisioned_files import (
-    hashed_file_name,
-    read_certificate,
-    read_provisioned_files,
-)
+from flightmode.parts.entry.haproxy.provisioned_files import hashed_file_name, read_certificate, read_provisioned_files
 from flightmode.pki import validate_site_certificate
 from flightmode.pki.authority import CertificateAuthority
 

@@ -1,6 +1,6 @@
 """The certificates of the web entries."""
 
 from flightmode.operations.credentials.hooks import CredentialHooks
-from flightmode.parts.entry.provision.operator_files import issue_entry_certificates
+from flightmode.parts.entry.haproxy.provision.files import issue_entry_certificates
 
 HOOKS = CredentialHooks(issue_certificates=issue_entry_certificates)

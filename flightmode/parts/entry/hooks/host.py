@@ -3,10 +3,11 @@
 from dataclasses import replace
 
 from flightmode.config.derived.derive_entry_site import entry_machines
+from flightmode.parts.entry.haproxy.provision.files import entry_tls_dir
 from flightmode.parts.entry.haproxy.provision.nginx_unit import add_nginx
 from flightmode.parts.entry.provision import host_facts, plan
 from flightmode.parts.entry.provision.desired_state import add_web_entry
-from flightmode.parts.entry.provision.operator_files import add_entry_files, entry_tls_dir
+from flightmode.parts.entry.provision.operator_files import add_entry_files
 from flightmode.provision.hooks import HostHooks, StateStage, UninstallStage
 
 HOOKS = HostHooks(

@@ -4,7 +4,7 @@ from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.entry.drain.leaving_machines import drain_leaving_machines
 from flightmode.parts.entry.drain.temporary import drain_for_operation, end_operation_drain
-from flightmode.parts.entry.provision.operator_files import entry_tls_dir
+from flightmode.parts.entry.haproxy.provision.files import entry_tls_dir
 from flightmode.parts.entry.provision.remove_entries import raise_if_entry_kept, remove_entries
 from flightmode.shell_template import sh
 

@@ -14,7 +14,7 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.rollout.hooks import Rollout
 from flightmode.parts.entry.drain.leaving_machines import _LOOK, _STOPPED, find_domains_pointing_here, format_force_hint
 from flightmode.parts.entry.drain.rules.removal import list_removal_waits
-from flightmode.parts.entry.provision.operator_files import entry_tls_dir
+from flightmode.parts.entry.haproxy.provision.files import entry_tls_dir
 from flightmode.parts.entry.provision.plan import plan_entry_removal
 from flightmode.parts.entry.state.node_requests import fetch_overview, wait_for_rule
 from flightmode.parts.entry.state.rules.overview import client_cache_time_s, dns_change_time_s

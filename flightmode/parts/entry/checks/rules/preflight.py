@@ -17,9 +17,9 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.web.entry import DnsProviderTrial, FailoverTrial
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.certificates.rules.findings import are_renewals_working, check_renewal
+from flightmode.parts.entry.checks.rules.readiness import describe_invalid_cert, list_readiness_waits
 from flightmode.parts.entry.dns.rules.failover_trial import list_results
 from flightmode.parts.entry.dns.rules.findings import judge_ttl
-from flightmode.parts.entry.drain.rules.progress import describe_invalid_cert, list_readiness_waits
 from flightmode.parts.entry.state.rules.overview import (
     classify_entries,
     has_fresh_records,

@@ -4,21 +4,17 @@ Each rule lists what it still waits for.  Whatever could not be seen is on that 
 """
 
 from collections.abc import Iterator
-from math import inf
 
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.plural import format_count
-from flightmode.model.web.entry import AppState, EntryReport, MachineDrain, is_covered_by_certificate
+from flightmode.model.web.entry import AppState, EntryReport, MachineDrain
 from flightmode.model.web.entry_overview import EntryOverview
-from flightmode.parts.entry.floating.rules.progress import (
-    append_reason,
-    explain_remaining_traffic,
-    explain_unserved_address,
-)
+from flightmode.parts.entry.floating.rules.progress import explain_remaining_traffic, explain_unserved_address
 from flightmode.parts.entry.state.rules.address_health import health_by_address
 from flightmode.parts.entry.state.rules.overview import (
     EntriesByLiveness,
     PendingCondition,
+    append_reason,
     cache_time_left_s,
     classify_entries,
     has_fresh_records,
@@ -58,7 +54,7 @@ def list_drain_waits(
     """
     entries = classify_entries(overview)
     machine = request.machine
-    waits = list(_waits_for_revision(overview, entries, revision))
+    waits = list(waits_for_revision(overview, entries, revision))
     for name, report in entries.living.items():
         app = find_app_state(report, machine)
         if app is None or report.obeys < revision:
@@ -105,13 +101,13 @@ def list_drain_caveats(overview: EntryOverview, request: MachineDrain) -> list[s
 def list_undrain_waits(overview: EntryOverview, machine: str, revision: int) -> list[PendingCondition]:
     """List what an undrain waits for."""
     entries = classify_entries(overview)
-    waits = list(_waits_for_revision(overview, entries, revision))
+    waits = list(waits_for_revision(overview, entries, revision))
     if machine in entries.down:
         waits.append(PendingCondition("entry", machine, f"the entry on {machine} is down"))
     for name, report in entries.living.items():
         if report.obeys >= revision:
-            waits.extend(_waits_for_routing(name, report, machine))
-    return [*waits, *_waits_for_dns_addition(overview, machine)]
+            waits.extend(waits_for_routing(name, report, machine))
+    return [*waits, *waits_for_dns_addition(overview, machine)]
 
 
 def list_maintenance_waits(overview: EntryOverview, revision: int, *, on: bool) -> list[PendingCondition]:
@@ -119,7 +115,7 @@ def list_maintenance_waits(overview: EntryOverview, revision: int, *, on: bool) 
     entries = classify_entries(overview)
     does = "does not show the maintenance page yet" if on else "still shows the maintenance page"
     return [
-        *_waits_for_revision(overview, entries, revision),
+        *waits_for_revision(overview, entries, revision),
         *(
             PendingCondition("orders", name, f"the entry on {name} {does}")
             for name, report in entries.living.items()
@@ -136,69 +132,10 @@ def list_general_caveats(overview: EntryOverview) -> list[str]:
     return notes
 
 
-def list_readiness_waits(overview: EntryOverview) -> list[PendingCondition]:
-    """List what is missing until every machine is healthy, in DNS, and has a real certificate."""
-    entries = classify_entries(overview)
-    # What the entries do is checked below, so they need not have seen the latest wishes.
-    waits = list(_waits_for_revision(overview, entries, 0))
-    if overview.wishes.maintenance is not None:
-        waits.append(PendingCondition("wish", "", "maintenance is on"))
-    for machine in (listed.name for listed in overview.site.machines):
-        if find_drain(overview, machine) is None:
-            waits.extend(_waits_for_serving(overview, entries, machine))
-        else:
-            waits.append(PendingCondition("wish", machine, f"{machine} is drained"))
-    for name, report in entries.living.items():
-        if report.problem and report.obeys >= 0:
-            waits.append(PendingCondition("entry", name, f"the entry on {name}: {report.problem}"))
-        if report.in_maintenance and overview.wishes.maintenance is None:
-            waits.append(PendingCondition("orders", name, f"{name} still shows the maintenance page"))
-        if lack := _describe_missing_cert(overview, name, report):
-            waits.append(PendingCondition("certificate", name, append_reason(lack, overview.certificate.problem)))
-    # What concerns the whole site was found once for each machine.
-    return list({wait.text: wait for wait in waits}.values())
-
-
-def describe_invalid_cert(report: EntryReport, wall_s: float) -> str:
-    """Return an empty string if the entry serves a certificate that has not expired."""
-    is_valid = report.fingerprint and (report.ends_wall_s or inf) > wall_s
-    return "" if is_valid else f"{report.machine} has no valid certificate"
-
-
-def _describe_missing_cert(overview: EntryOverview, name: str, report: EntryReport) -> str:
-    if invalid := describe_invalid_cert(report, overview.wall_s):
-        return invalid
-    if overview.site.has_own_certificate or not has_fresh_records(overview):
-        return ""
-    if missing := [
-        domain
-        for domain in overview.site.domains
-        if not is_covered_by_certificate(domain, overview.certificate.domains)
-    ]:
-        return f"the authority has issued no certificate for {', '.join(missing)} yet"
-    is_old = report.fingerprint != overview.certificate.fingerprint
-    return f"{name} does not have the newest certificate yet" if is_old else ""
-
-
-def _waits_for_serving(overview: EntryOverview, entries: EntriesByLiveness, machine: str) -> Iterator[PendingCondition]:
-    health = health_by_address(overview.site, overview.probes)
-    for name, report in entries.living.items():
-        yield from _waits_for_routing(name, report, machine)
-    for address in machine_addresses(overview, machine):
-        address_health = health[address]
-        if not address_health.works:
-            what = (
-                f"fails: {address_health.failure_description}"
-                if address_health.looks
-                else "has not been probed recently"
-            )
-            yield PendingCondition("entry", machine, f"{address} of {machine} {what}")
-    yield from _waits_for_dns_addition(overview, machine)
-
-
-def _waits_for_revision(
+def waits_for_revision(
     overview: EntryOverview, entries: EntriesByLiveness, revision: int
 ) -> Iterator[PendingCondition]:
+    """Yield a condition for each entry that is not known to follow the wishes of that revision."""
     if not has_revision(overview, revision):
         yield PendingCondition("etcd", "", "no node has the latest records from etcd")
     if not entries.living and not entries.unknown:
@@ -211,7 +148,8 @@ def _waits_for_revision(
             yield PendingCondition("orders", name, text)
 
 
-def _waits_for_routing(name: str, report: EntryReport, machine: str) -> Iterator[PendingCondition]:
+def waits_for_routing(name: str, report: EntryReport, machine: str) -> Iterator[PendingCondition]:
+    """Yield why the entry on `name` sends no requests to the application on `machine`."""
     app = find_app_state(report, machine)
     if app is None:
         yield PendingCondition("orders", name, f"the entry on {name} does not know {machine}")
@@ -244,7 +182,8 @@ def _waits_for_ttl_expiry(overview: EntryOverview, machine: str, seen_out_s: flo
         yield PendingCondition("ttl", machine, text)
 
 
-def _waits_for_dns_addition(overview: EntryOverview, machine: str) -> Iterator[PendingCondition]:
+def waits_for_dns_addition(overview: EntryOverview, machine: str) -> Iterator[PendingCondition]:
+    """Yield why DNS, or the floating address, leads no customers to this machine yet."""
     if overview.site.floating and (text := explain_unserved_address(overview, machine)):
         yield PendingCondition("floating", machine, text)
     if overview.site.ttl_s is None:

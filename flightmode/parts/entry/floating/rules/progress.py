@@ -5,7 +5,7 @@ Each function returns a sentence, or "" if nothing is left.
 
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.parts.entry.floating.rules.holder import explain_dead_address
-from flightmode.parts.entry.state.rules.overview import classify_entries, has_fresh_records
+from flightmode.parts.entry.state.rules.overview import append_reason, classify_entries, has_fresh_records
 
 
 def floating_address_holder(overview: EntryOverview) -> str:
@@ -52,8 +52,3 @@ def _explain_missing_holder(overview: EntryOverview) -> str:
         return ""
     where = overview.floating.wanted or "a healthy entry"
     return append_reason(f"{overview.site.floating.address} is not on {where} yet", overview.floating.problem)
-
-
-def append_reason(text: str, reason: str) -> str:
-    """Add the reason to the text, if there is one."""
-    return f"{text}: {reason}" if reason else text

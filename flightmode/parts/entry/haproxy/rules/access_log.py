@@ -7,6 +7,8 @@ travel in hexadecimal, so that they can't forge a field.
 
 import json
 import re
+from collections.abc import Iterable
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final
@@ -24,6 +26,7 @@ _TEXTS: Final = {
     "log_agent": "req.fhdr(user-agent),bytes(0,160)",
 }
 _CACHED_TEXTS: Final = 2048
+_MOST_WORKERS: Final = 50
 _HARMLESS_PATH: Final = re.compile(rb"(?:/[A-Za-z0-9_.~-]{0,12})+")
 """Most paths are like this.  They need no encoding, and their segments are too short for a token."""
 _PARAMETERS: Final = re.compile(rb"[;?#&]|%3[BbFf]")
@@ -127,3 +130,43 @@ def _mask_path(path: bytes) -> str:
     encoded = quote_from_bytes(_PARAMETERS.split(path, maxsplit=1)[0], safe="/%")
     segments = ("*" if _TOKEN.search(segment) or _BASE64.match(segment) else segment for segment in encoded.split("/"))
     return "/".join(segments) or "-"
+
+
+@dataclass(slots=True)
+class _WorkerCount:
+    highest_number: int
+    accounted_for: int
+    """The requests that have come, were reported as lost, or ended before the first one that came."""
+    missing_before: int = 0
+
+
+class LostRequests:
+    """Counts the requests whose datagrams were dropped.
+
+    Each worker numbers its datagrams.  Its threads may send them out of order, or give two the same
+    number.  So only the highest number is compared with how many have come.
+    """
+
+    def __init__(self) -> None:
+        self._workers: dict[str, _WorkerCount] = {}
+
+    def count_new(self, requests: Iterable[LoggedRequest]) -> int:
+        """Return how many more are lost.  They must be missing in two calls, because they may only be late."""
+        for request in requests:
+            count = self._workers.get(request.worker)
+            if count is None:
+                count = _WorkerCount(request.number, request.number)
+                self._workers[request.worker] = count
+            elif request.number > count.highest_number:
+                count.highest_number = request.number
+            count.accounted_for += 1
+        total_lost = 0
+        for count in self._workers.values():
+            missing = max(0, count.highest_number + 1 - count.accounted_for)
+            lost = min(missing, count.missing_before)
+            count.accounted_for += lost
+            count.missing_before = missing - lost
+            total_lost += lost
+        for worker in list(self._workers)[:-_MOST_WORKERS]:
+            del self._workers[worker]
+        return total_lost

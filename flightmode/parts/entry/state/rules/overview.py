@@ -1,4 +1,4 @@
-"""Reads an `EntryOverview`: which entries live, and which addresses are in DNS."""
+"""Reads an `EntryOverview`: which entries and applications run, and which addresses are in DNS."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -176,3 +176,8 @@ class PendingCondition:
     """A word like "dns".  With `machine`, it stays the same while the text changes."""
     machine: str
     text: str
+
+
+def append_reason(text: str, reason: str) -> str:
+    """Add the reason to the text, if there is one."""
+    return f"{text}: {reason}" if reason else text

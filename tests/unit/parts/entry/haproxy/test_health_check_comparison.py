@@ -12,7 +12,7 @@ import pytest
 
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import SETTINGS, EntrySettings
-from flightmode.parts.entry.haproxy.provision.health_path_precheck import build_validation_command
+from flightmode.parts.entry.provision.desired_state import build_validation_command
 from flightmode.store import codec
 from tests.unit.parts.entry.provision.facts_setup import want
 

@@ -12,7 +12,8 @@ from flightmode.operations.credentials.renew_certificates import issue_certifica
 from flightmode.operations.init import reissue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.rollout.trust_new_ca import with_ca_files_only
-from flightmode.parts.entry.provision.operator_files import entry_tls_dir, find_file_problems
+from flightmode.parts.entry.haproxy.provision.files import entry_tls_dir
+from flightmode.parts.entry.provision.operator_files import find_file_problems
 from flightmode.pki import CertificateAuthority, check_certificate, write_private
 from flightmode.pki.certificate_checks import extract_certificates, is_signed_by_cluster_ca
 from flightmode.provision.desired.desired_state import HostBundle

@@ -15,12 +15,12 @@ from flightmode.model.web.entry import (
     SiteCertificate,
 )
 from flightmode.model.web.floating_address import FloatingRecord, FloatingSettings
+from flightmode.parts.entry.checks.rules.readiness import list_readiness_waits
 from flightmode.parts.entry.drain.rules.progress import (
     list_drain_caveats,
     list_drain_waits,
     list_general_caveats,
     list_maintenance_waits,
-    list_readiness_waits,
     list_undrain_waits,
 )
 from flightmode.parts.entry.state.rules.overview import longest_ttl_s, merge_overviews

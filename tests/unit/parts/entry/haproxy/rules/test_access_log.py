@@ -6,8 +6,7 @@ import time
 import pytest
 
 from flightmode.model.web.access_log import LoggedRequest
-from flightmode.parts.entry.haproxy.rules.access_log import parse_datagram
-from flightmode.parts.entry.haproxy.rules.access_log_gaps import LostRequests
+from flightmode.parts.entry.haproxy.rules.access_log import LostRequests, parse_datagram
 
 
 def parse_request(path: str = "/", worker: int = 7, number: int = 0) -> LoggedRequest:
