@@ -1,1 +1,1 @@
-"""Pure rules: the findings about the entries, and their lines in `preflight`."""
+"""Pure rules: the findings about the entries, the site's readiness, and the lines in `preflight`."""

@@ -1,1 +1,1 @@
-"""The units and firewall rules of an entry, and the check of new settings on its host."""
+"""What `provision` installs for HAProxy and nginx: units, firewall rules and files, and a check of new settings."""

@@ -7,7 +7,7 @@ A request takes one of three ways:
 - If its client or its page has many open requests, and the page is not known to be quick, it takes the *heavy lane*.
 
 A lane is a backend with a limit for each machine.  It fills this machine, then the others, and then queues.
-The controller changes the heavy lane's limit by the rule in `heavy_limit`.
+The controller changes the heavy lane's limit by the rule in `lanes_limit.py`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -135,7 +135,7 @@ def _render_heavy_choice(site: EntrySite) -> str:
 
 
 def _render_lateness_rules(own_machine: str) -> str:
-    """Render the rules that count the ordinary requests, and those that are late, for `heavy_limit`.
+    """Render the rules that count the ordinary requests, and those that are late, for `lanes_limit.py`.
 
     A page's usual time is that of its slowest recent answer, because many pages vary.  It stands still while
     the heavy lane has a queue, or it would learn the overload.  But a lane that is down to one thread is not
