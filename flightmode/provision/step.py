@@ -84,7 +84,7 @@ class HostPlan:
     """Whether it has a web entry that flightmode.toml no longer names.  That is removed after all
     other steps of all hosts, because the nodes must first take its address out of DNS."""
     app: AppWork = AppWork.NOTHING
-    """`parts/app/deploy/provision/apply_app_settings.py` does this.  An upgrade leaves it undone."""
+    """`parts/app/deploy/provision/app_update.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
     cautions: tuple[str, ...] = ()

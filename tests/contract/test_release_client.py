@@ -52,12 +52,12 @@ from flightmode.model.hosts.api_and_ssh_address import NodeContact
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes
+from flightmode.parts.app.deploy.api.routes import ReleaseRoutes
 from flightmode.parts.app.deploy.ci.secret import CiAccess
 from flightmode.parts.app.deploy.orders import archive_upload, order_client, ordered_deploy
 from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
 from flightmode.parts.app.deploy.over_ssh import Deployer
-from flightmode.parts.app.deploy.rules.release_orders import OrderTargets, end_order
+from flightmode.parts.app.deploy.rules.orders import OrderTargets, end_order
 from flightmode.parts.app.deploy.store.archives import KEPT_S, UploadedArchives
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.app.machines.trusted_digests import DIGESTS, DigestFile, compute_digest

@@ -23,7 +23,7 @@ from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.hosts.host_process_releases import CURRENT, RELEASES
 from flightmode.operations.local.cluster_dir import load_cluster_dir
-from flightmode.parts.app.deploy.run.one_off_scripts import LEASE_S
+from flightmode.parts.app.deploy.run.scripts import LEASE_S
 from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, render_app_units
 from flightmode.remote.ssh_master import SILENT_LINK_S

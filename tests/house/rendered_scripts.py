@@ -18,10 +18,10 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.deploy.provision import unit_change_commands as app_commands
+from flightmode.parts.app.deploy.provision import unit_scripts as app_commands
 from flightmode.parts.app.deploy.provision.removal import plan_app_removal
-from flightmode.parts.app.deploy.run import one_off_scripts
-from flightmode.parts.app.deploy.staging import staging_install_scripts
+from flightmode.parts.app.deploy.run import scripts as one_off_scripts
+from flightmode.parts.app.deploy.staging import site_files
 from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
 from flightmode.parts.app.machines import disk_scripts as deploy_scripts
 from flightmode.parts.app.machines import lock_scripts
@@ -223,9 +223,9 @@ def _render_deploy(config: Config) -> Iterator[str]:
 
 def _render_staging_site() -> Iterator[str]:
     site = derive_staging_config(CONFIG)
-    yield from (staging_install_scripts.RESET, staging_install_scripts.LOAD, staging_install_scripts.IS_PROVISIONED)
-    yield staging_install_scripts.render_cache_command(site, 6400)
-    yield staging_install_scripts.log_in_to_copy(site)
+    yield from (site_files.RESET, site_files.LOAD, site_files.IS_PROVISIONED)
+    yield site_files.render_cache_command(site, 6400)
+    yield site_files.log_in_to_copy(site)
 
 
 def _render_run() -> Iterator[str]:

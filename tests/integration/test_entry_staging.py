@@ -14,7 +14,7 @@ from chaos.entries import DOMAIN
 from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
 from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.model.web.staging_site import StagingSite, authorization_header, digest_password
-from flightmode.parts.app.deploy.staging.staging_probe import StagingProbe, find_problem
+from flightmode.parts.app.deploy.staging.probe import StagingProbe, find_problem
 from flightmode.parts.entry.haproxy.rules import stats
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.wait import until

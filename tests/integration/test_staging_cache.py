@@ -13,7 +13,7 @@ import redis
 from bench.harness.ports import free_port
 from flightmode.config import parse_config
 from flightmode.model.app.cache import QUEUE_DATABASE
-from flightmode.parts.app.deploy.staging.staging_install_scripts import render_cache_command
+from flightmode.parts.app.deploy.staging.site_files import render_cache_command
 from tests.unit.provision.staging_site_setup import WITH_CACHE
 from tests.wait import until
 

@@ -69,7 +69,7 @@ def _check_app_secrets(cluster_dir: ClusterDir, *, of_staging: bool) -> list[Fin
     if path is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.parts.app.deploy.staging.staging_environment import read_staging_secrets
+    from flightmode.parts.app.deploy.staging.environment import read_staging_secrets
     from flightmode.parts.app.machines.provision.environment import read_app_secrets
 
     try:

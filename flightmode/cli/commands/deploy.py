@@ -25,7 +25,7 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
 from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
 from flightmode.parts.app.deploy.over_ssh import Deployer
-from flightmode.parts.app.deploy.staging.staging_deploy import StagingDeploy
+from flightmode.parts.app.deploy.staging.deploy import StagingDeploy
 from flightmode.parts.app.project.git_commit import refuse_other_checkout
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.image.fetch_image import ImageReference, parse_reference

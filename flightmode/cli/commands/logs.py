@@ -20,7 +20,7 @@ from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, 
 from flightmode.operations.logs import local
 from flightmode.operations.logs.remote import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import ACCESS_LOG, LogPeriod, LogSource, choose_machines, find_source
-from flightmode.parts.app.deploy.staging.staging_deploy import select_staging_site
+from flightmode.parts.app.deploy.staging.deploy import select_staging_site
 
 _HELP: Final = "flightmode logs --help"
 _USUAL_LINES: Final = 100

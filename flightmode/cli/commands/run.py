@@ -13,8 +13,8 @@ from flightmode.cli.output import err
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, load_cluster_dir
-from flightmode.parts.app.deploy.run.one_off import run_command
-from flightmode.parts.app.deploy.staging.staging_deploy import select_staging_site
+from flightmode.parts.app.deploy.run.command import run_command
+from flightmode.parts.app.deploy.staging.deploy import select_staging_site
 
 
 def run(

@@ -26,8 +26,8 @@ from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind, 
 from flightmode.model.hosts.deputy_certificate_names import deputy_common_name
 from flightmode.model.monitoring import first_aid
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
-from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes
-from flightmode.parts.app.deploy.rules.release_orders import OrderTargets, end_order
+from flightmode.parts.app.deploy.api.routes import ReleaseRoutes
+from flightmode.parts.app.deploy.rules.orders import OrderTargets, end_order
 from flightmode.parts.app.deploy.store.archives import UploadedArchives
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.pki import CertificateAuthority, server_context

@@ -14,7 +14,7 @@ from flightmode.api.state.agent_snapshot import AgentStateMirror
 from flightmode.api.state.agent_state_interface import AgentStateReader
 from flightmode.api.state.offline_alert_files import StewardFiles
 from flightmode.api.state.traffic_report_inbox import ReportInbox
-from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes, build_release_part
+from flightmode.parts.app.deploy.api.routes import ReleaseRoutes, build_release_part
 from flightmode.parts.app.hooks.api import HOOKS as APP
 from flightmode.parts.dashboard.api.sources import DashboardSources, ExternalSources
 from flightmode.parts.dashboard.hooks.api import build_dashboard_part

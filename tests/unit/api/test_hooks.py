@@ -53,11 +53,13 @@ def test_an_idle_api_has_every_route_but_loads_neither_unused_parts_nor_the_page
     unused = tuple(f"flightmode.parts.{part}." for part in ("entry", "app", "jobs", "cache"))
     found = {each.removeprefix("flightmode.parts.") for each in loaded if each.startswith(unused)}
     assert {each for each in found if ".hooks" not in each} == {
-        "app.api",
-        "app.api.release_endpoints",
-        "app.runner",
-        "app.runner.paths",
-        "app.runner.routes",
+        "app.deploy",
+        "app.deploy.api",
+        "app.deploy.api.endpoints",
+        "app.machines",
+        "app.machines.runner",
+        "app.machines.runner.paths",
+        "app.machines.runner.routes",
         "entry.api",
         "entry.api.endpoint_definitions",
         "jobs.api",

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.errors import AppSecretsWrong
-from flightmode.parts.app.deploy.staging.staging_environment import build_staging_environment, list_production_values
+from flightmode.parts.app.deploy.staging.environment import build_staging_environment, list_production_values
 from flightmode.pki.private_files import write_private
 from tests.unit.config.rules.staging_site_rules_setup import STAGED
 

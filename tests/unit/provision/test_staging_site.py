@@ -11,7 +11,7 @@ from flightmode.model.app.app_paths import STAGING
 from flightmode.model.web.staging_site import SECRET, digest_password
 from flightmode.parts.app.deploy.provision import facts as app_facts
 from flightmode.parts.app.deploy.provision.removal import REMOVE_SITE
-from flightmode.parts.app.deploy.staging.staging_install_scripts import render_cache_command
+from flightmode.parts.app.deploy.staging.site_files import render_cache_command
 from flightmode.parts.app.machines.provision import staging_site_isolation
 from flightmode.parts.app.machines.provision.units import render_app_units
 from flightmode.parts.staging.provision.site_password import describe_staging_site

@@ -21,7 +21,7 @@ from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.model.drills import drill
 from flightmode.model.web.entry import AcmeAttempts, EntryRequests, MaintenanceMode, OpenOrder, SiteCertificate
-from flightmode.parts.app.deploy.rules.release_orders import fail_order
+from flightmode.parts.app.deploy.rules.orders import fail_order
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.drills.rules.state_machine import DrillStep, begin_next_drill
 from flightmode.parts.drills.store.records import DrillRecords

@@ -8,7 +8,7 @@ from flightmode.api.hooks import ApiHooks, ApiNode
 from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.errors import RequestUnknown
 from flightmode.model.cluster.member import NodeKind
-from flightmode.parts.app.deploy.api.release_endpoints import list_refusing_routes
+from flightmode.parts.app.deploy.api.endpoints import list_refusing_routes
 from flightmode.parts.app.machines.runner.routes import RunnerRoutes
 from flightmode.store.signed_store import build_witness_refusal
 
@@ -18,8 +18,7 @@ if TYPE_CHECKING:
 
 def _start(api: ApiContext, node: ApiNode) -> ApiPart:
     from flightmode.machine.live_app_settings import AppSettingsFollower
-    from flightmode.parts.app.deploy.api.record_cache import ReleasesRecordCache
-    from flightmode.parts.app.deploy.api.status import build_app_status, expect_workers
+    from flightmode.parts.app.deploy.api.status import ReleasesRecordCache, build_app_status, expect_workers
     from flightmode.parts.app.deploy.store.records import ReleaseRecords
 
     follower = AppSettingsFollower(node.config)
@@ -46,9 +45,8 @@ def _start_release_routes(
     from flightmode.config.derived.app_machine_selection import app_machines
     from flightmode.config.derived.derived_values import list_database_nodes
     from flightmode.model.app.releases import ARCHIVES_DIR
-    from flightmode.parts.app.deploy.api.packing_settings import read_packing_settings
-    from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes, build_release_part
-    from flightmode.parts.app.deploy.rules.release_orders import OrderTargets
+    from flightmode.parts.app.deploy.api.routes import ReleaseRoutes, build_release_part, read_packing_settings
+    from flightmode.parts.app.deploy.rules.orders import OrderTargets
     from flightmode.parts.app.deploy.store.archives import UploadedArchives
     from flightmode.parts.app.deploy.store.records import ReleaseRecords
 

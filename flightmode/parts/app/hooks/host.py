@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from flightmode.parts.app.deploy.provision import plan, removal
 from flightmode.parts.app.deploy.provision.facts import SCRIPT, parse_app_facts
-from flightmode.parts.app.deploy.staging.staging_site_state import add_staging_site
+from flightmode.parts.app.deploy.staging.provision import add_staging_site
 from flightmode.parts.app.machines.provision.desired_state import add_app, add_environment
 from flightmode.parts.app.machines.provision.firewall import add_app_firewall, guard_host_ports
 from flightmode.parts.app.machines.provision.last_copy_of_secrets import list_secret_obstacles

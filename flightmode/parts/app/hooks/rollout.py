@@ -7,7 +7,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.hooks import Rollout, RolloutHooks
 from flightmode.parts.app.deploy.drains import connect_to_nodes, hurry_entries
-from flightmode.parts.app.deploy.provision.apply_app_settings import AppUpdate
+from flightmode.parts.app.deploy.provision.app_update import AppUpdate
 from flightmode.provision.step import AppWork, HostPlan
 
 

@@ -12,7 +12,7 @@ from flightmode.model.app.releases import (
     ReleaseOrder,
     ReleasesRecord,
 )
-from flightmode.parts.app.deploy.rules.release_orders import find_deputy_rollback
+from flightmode.parts.app.deploy.rules.orders import find_deputy_rollback
 
 
 @dataclass(frozen=True, slots=True)

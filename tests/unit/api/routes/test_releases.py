@@ -24,8 +24,8 @@ from flightmode.model.app.releases import (
     ReleasesRecord,
 )
 from flightmode.model.drills.drill import DRILL_DUTY, DrillKind, DrillRequest, DrillsRecord
-from flightmode.parts.app.deploy.api.release_routes import ReleaseRoutes
-from flightmode.parts.app.deploy.rules.release_orders import Orderer, OrderTargets, fail_order, require_permission
+from flightmode.parts.app.deploy.api.routes import ReleaseRoutes
+from flightmode.parts.app.deploy.rules.orders import Orderer, OrderTargets, fail_order, require_permission
 from flightmode.parts.app.deploy.store.archives import KEPT_S, UploadedArchives
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.store import codec, keys

@@ -21,8 +21,8 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.deploy.provision import apply_app_settings, unit_change_commands
-from flightmode.parts.app.deploy.provision.apply_app_settings import AppUpdate
+from flightmode.parts.app.deploy.provision import app_update, unit_scripts
+from flightmode.parts.app.deploy.provision.app_update import AppUpdate
 from flightmode.parts.app.deploy.restart import Act
 from flightmode.parts.app.machines.image_access import render_removal
 from flightmode.parts.app.machines.provision import firewall, runner_units
@@ -42,13 +42,13 @@ CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
 HERE = ClusterDir(CONFIG, Path("/c/flightmode.toml"))
 RESTART, RELEASE, REMOVE = AppWork.RESTART, AppWork.RELEASE, AppWork.REMOVE
 NAMES = {
-    unit_change_commands.BEGIN: "save",
-    unit_change_commands.install_files_command(unit_change_commands.NEXT): "new",
-    unit_change_commands.install_files_command(unit_change_commands.BEFORE): "old",
-    unit_change_commands.RESTART: "restart",
-    unit_change_commands.END: "end",
+    unit_scripts.BEGIN: "save",
+    unit_scripts.install_files_command(unit_scripts.NEXT): "new",
+    unit_scripts.install_files_command(unit_scripts.BEFORE): "old",
+    unit_scripts.RESTART: "restart",
+    unit_scripts.END: "end",
     runner_units.REMOVAL
-    + unit_change_commands.STOP_ALL
+    + unit_scripts.STOP_ALL
     + monitoring.REMOVAL
     + firewall.REMOVAL
     + render_removal(PRODUCTION)
@@ -58,7 +58,7 @@ NAMES = {
 
 def render_step(script: str) -> str:
     """Only the restart writes nothing."""
-    return script if script == unit_change_commands.RESTART else render_flushed(script)
+    return script if script == unit_scripts.RESTART else render_flushed(script)
 
 
 @dataclass
@@ -90,7 +90,7 @@ class World:
             return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:
-            assert path.startswith(unit_change_commands.NEXT)
+            assert path.startswith(unit_scripts.NEXT)
             assert mode == (0o600 if "environment" in path else 0o644)
 
         return SimpleNamespace(run=run, put=put)
@@ -118,8 +118,8 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     for name in ("connect_to_hosts", "restart_drained", "catch_up_machines"):
-        monkeypatch.setattr(apply_app_settings, name, getattr(made, name))
-    monkeypatch.setattr(apply_app_settings, "check_new_settings", AsyncMock())
+        monkeypatch.setattr(app_update, name, getattr(made, name))
+    monkeypatch.setattr(app_update, "check_new_settings", AsyncMock())
     return made
 
 

@@ -1,10 +1,16 @@
 """The application's part of /status."""
 
-from dataclasses import replace
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
 
+from flightmode.errors import StoreError
 from flightmode.health.facts import CustomerEvidence
 from flightmode.machine.live_app_settings import LiveAppSettings
+from flightmode.model.app.releases import ReleasesRecord
 from flightmode.model.monitoring.status import StatusAppMachine, StatusWorker
+from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.app.workers.rules.findings import AppMachine, list_app_machines
 
 
@@ -32,3 +38,23 @@ def _describe_machine(machine: AppMachine, expected: tuple[str, ...]) -> StatusA
         workers=tuple(workers.values()) if report is None or report.release else (),
         local_files=None if not files or (files.is_partial and not files.count) else files.count,
     )
+
+
+_EVERY_S: Final = 5.0
+
+
+@dataclass(slots=True)
+class ReleasesRecordCache:
+    """While etcd does not answer, the last copy stays."""
+
+    records: ReleaseRecords
+    record: ReleasesRecord | None = None
+
+    async def keep_refreshed(self) -> None:
+        while True:
+            with suppress(StoreError):
+                self.record = (await self.records.read()).value
+            await asyncio.sleep(_EVERY_S)
+
+    def add_to_evidence(self, evidence: CustomerEvidence) -> CustomerEvidence:
+        return replace(evidence, releases=self.record)

@@ -12,7 +12,7 @@ from flightmode.model.app.releases import ReleasesRecord
 from flightmode.model.cluster.audit_log import AuditEntry
 from flightmode.model.monitoring.status import Status
 from flightmode.parts.app.deploy.rules.catch_up import advance_catch_up, name_running_release
-from flightmode.parts.app.deploy.rules.release_orders import ClusterActivity, describe_order, may_have_trial, open_trial
+from flightmode.parts.app.deploy.rules.orders import ClusterActivity, describe_order, may_have_trial, open_trial
 from flightmode.parts.app.deploy.store.cluster_activity import read_cluster_activity
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.steward.duty import DutyContext

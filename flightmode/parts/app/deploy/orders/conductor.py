@@ -38,8 +38,8 @@ from flightmode.parts.app.deploy.orders.customer_judge import CustomerJudge
 from flightmode.parts.app.deploy.orders.order_session import OrderSession
 from flightmode.parts.app.deploy.release_change import ReleaseChange
 from flightmode.parts.app.deploy.restart import restart_everywhere
+from flightmode.parts.app.deploy.rules.orders import close_trial, has_unfinished_trial, watch_return
 from flightmode.parts.app.deploy.rules.release_comparison import begin_watch, is_rollback_automatic, order_by_customers
-from flightmode.parts.app.deploy.rules.release_orders import close_trial, has_unfinished_trial, watch_return
 from flightmode.parts.app.machines.deploy_machines import CATCH_UP_HOLDER, DeployMachines
 from flightmode.parts.app.machines.links import MachineLink, open_links
 from flightmode.parts.app.machines.trusted_digests import compute_digest

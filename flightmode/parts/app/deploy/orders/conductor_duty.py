@@ -17,7 +17,7 @@ import structlog
 from flightmode.errors import DeployUnfinished, StoreError
 from flightmode.model.app.releases import ReleaseOrder, ReleasesRecord
 from flightmode.model.text.plural import format_count
-from flightmode.parts.app.deploy.rules.release_orders import fail_order
+from flightmode.parts.app.deploy.rules.orders import fail_order
 from flightmode.parts.app.deploy.store.archives import UploadedArchives
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.steward.duty import DutyContext

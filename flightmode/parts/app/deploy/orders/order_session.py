@@ -19,7 +19,7 @@ from flightmode.model.app.releases import (
     ReleasesRecord,
 )
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.parts.app.deploy.rules.release_orders import end_order
+from flightmode.parts.app.deploy.rules.orders import end_order
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.polling import Poll
 from flightmode.store.port import StoredRecord

@@ -45,7 +45,7 @@ from flightmode.parts.app.deploy.orders.order_client import OrderClient, describ
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.deploy.owner_files import read_owner_files
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release
-from flightmode.parts.app.deploy.rules.release_orders import Orderer, aim_rollback, gives_way
+from flightmode.parts.app.deploy.rules.orders import Orderer, aim_rollback, gives_way
 from flightmode.parts.app.machines.trusted_digests import DIGESTS, DigestFile, compute_digest
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.pki.private_files import write_private

@@ -3,8 +3,8 @@
 from collections.abc import Collection
 
 from flightmode.model.app import app_paths
-from flightmode.parts.app.deploy.provision.unit_change_commands import STOP_ALL
-from flightmode.parts.app.deploy.staging import staging_site_state
+from flightmode.parts.app.deploy.provision.unit_scripts import STOP_ALL
+from flightmode.parts.app.deploy.staging import provision
 from flightmode.parts.app.machines.image_access import render_removal
 from flightmode.parts.app.machines.provision import firewall, runner_units
 from flightmode.parts.app.machines.provision.temporary_files import render_tmp_removal
@@ -16,7 +16,7 @@ from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import stop_units_command
 
-REMOVE_SITE = ProvisionStep("remove the staging site", staging_site_state.REMOVAL, lasts=True)
+REMOVE_SITE = ProvisionStep("remove the staging site", provision.REMOVAL, lasts=True)
 _STOP_APP = ProvisionStep(
     "stop the application",
     runner_units.REMOVAL

@@ -13,7 +13,7 @@ from flightmode.model.app.releases import OrderKind, OrderOutcome, ReleasesRecor
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.text.time_units import DAY_S
-from flightmode.parts.app.deploy.rules.release_orders import summarize_error
+from flightmode.parts.app.deploy.rules.orders import summarize_error
 
 _ALARM_S: Final = 3600.0
 """How long a trial that did not help stays among the findings.  One that did stays for a day."""

@@ -19,7 +19,7 @@ from flightmode.model.app.releases import (
     ReleaseOrder,
     ReleasesRecord,
 )
-from flightmode.parts.app.deploy.rules.release_orders import has_unfinished_trial
+from flightmode.parts.app.deploy.rules.orders import has_unfinished_trial
 from flightmode.parts.app.workers.rules.findings import list_app_machines
 
 SETTLE_S: Final = 15.0

@@ -5,7 +5,7 @@ from typing import Final
 from flightmode.model.cluster.cluster_state import ClusterRequest, ClusterState, RequestKind
 from flightmode.model.drills.drill import DRILL_DUTY, DrillsRecord
 from flightmode.model.postgres.major_upgrade import ENDED
-from flightmode.parts.app.deploy.rules.release_orders import ClusterActivity
+from flightmode.parts.app.deploy.rules.orders import ClusterActivity
 from flightmode.store import codec, keys
 from flightmode.store.alert_requests import FLIGHT_REQUEST, OwnerFlight
 from flightmode.store.port import Compare, Store, StoreSnapshot

@@ -14,7 +14,7 @@ from typing import Final
 from flightmode.errors import RecordUnreadable, StoreError, StoreUnknown
 from flightmode.model.app.releases import OrderProgress, ReleasesRecord
 from flightmode.model.cluster.audit_log import AuditEntry
-from flightmode.parts.app.deploy.rules.release_orders import hide_output, hide_settings
+from flightmode.parts.app.deploy.rules.orders import hide_output, hide_settings
 from flightmode.process.background_tasks import start_reported_task
 from flightmode.store import codec, keys
 from flightmode.store.audit_log import read_audit_log

@@ -15,7 +15,7 @@ from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import News
 from flightmode.operations.rollout.hooks import Rollout
-from flightmode.parts.app.deploy.provision import apply_app_settings
+from flightmode.parts.app.deploy.provision import app_update
 from flightmode.parts.app.hooks.rollout import HOOKS
 from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, parse_unit_command, render_app_units
@@ -111,7 +111,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     create_missing_secrets(tmp_path / "secrets", (ORDER_KEY,))
     monkeypatch.setattr(SshHost, "connect", AsyncMock(return_value=ams))
     monkeypatch.setattr(deploy_machines, "fetch_cluster_record", AsyncMock(return_value=None))
-    monkeypatch.setattr(apply_app_settings, "restart_drained", AsyncMock(side_effect=RestartedError))
+    monkeypatch.setattr(app_update, "restart_drained", AsyncMock(side_effect=RestartedError))
     return ams
 
 

@@ -14,7 +14,7 @@ from flightmode.errors import (
 from flightmode.model.app.releases import OrderKind
 from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
-from flightmode.parts.app.deploy.rules.release_orders import open_trial
+from flightmode.parts.app.deploy.rules.orders import open_trial
 from tests.tiers.marks import every_other_in_core
 from tests.unit.parts.app.deploy.conducted_cluster import Cluster
 from tests.unit.parts.app.deploy.two_machines import Killed

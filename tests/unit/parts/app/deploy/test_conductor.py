@@ -31,7 +31,7 @@ from flightmode.parts.app.deploy.orders.order_session import Superseded
 from flightmode.parts.app.deploy.restart import restart_drained
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release
-from flightmode.parts.app.deploy.rules.release_orders import Orderer, open_order
+from flightmode.parts.app.deploy.rules.orders import Orderer, open_order
 from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.lock_scripts import BUSY
 from flightmode.remote.port import RemoteCommandResult

@@ -18,9 +18,10 @@ from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.deploy.rules import next_step
 from flightmode.parts.app.deploy.rules.next_step import DeployStepKind
-from flightmode.parts.app.deploy.run import one_off, one_off_scripts
-from flightmode.parts.app.deploy.run.one_off import run_command
-from flightmode.parts.app.deploy.run.one_off_placement import OneOffCandidate, choose_machine
+from flightmode.parts.app.deploy.run import command as one_off
+from flightmode.parts.app.deploy.run import scripts
+from flightmode.parts.app.deploy.run.command import run_command
+from flightmode.parts.app.deploy.run.placement import OneOffCandidate, choose_machine
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.app.machines.state import DeployMachineState, Problem
 from flightmode.remote.local import LocalHost
@@ -95,7 +96,7 @@ class TwoShells:
         self.up = {"ams": self.ams, "fra": self.fra}
         on = {"a": self.ams.scratch.home, "b": self.fra.scratch.home}
         directory = property(lambda run: str(on[run.release] / run.lease))
-        monkeypatch.setattr(one_off_scripts.OneOffRun, "directory", directory)
+        monkeypatch.setattr(scripts.OneOffRun, "directory", directory)
 
     async def run(self, *words: str, machine: str | None = None) -> int:
         async def connect(_: ClusterDir, name: str) -> InteractiveHost:
@@ -137,7 +138,7 @@ async def test_the_lease_is_renewed_for_as_long_as_the_command_runs(
 ) -> None:
     monkeypatch.setattr(one_off, "_RENEW_S", 0.01)
     script = f"until [ -e {tmp_path}/done ]; do sleep 0.01; done"
-    running, renewal = asyncio.create_task(two.run("sh", "-c", script)), call(one_off_scripts.RENEW)
+    running, renewal = asyncio.create_task(two.run("sh", "-c", script)), call(scripts.RENEW)
     try:
         await until(lambda: two.fra.lease.write.call_args_list.count(renewal) > 2, "three renewals")
     finally:
@@ -275,8 +276,8 @@ def test_staging_is_never_production(
     started = list[str]()
 
     async def note_start(here: ClusterDir, *_: object) -> int:
-        run = one_off_scripts.OneOffRun(here.config.app.instance, "a", "1")
-        started.append(one_off_scripts.start_command(here.config, run, has_terminal=False))
+        run = scripts.OneOffRun(here.config.app.instance, "a", "1")
+        started.append(scripts.start_command(here.config, run, has_terminal=False))
         return 0
 
     monkeypatch.setattr("flightmode.cli.commands.run.run_command", note_start)

@@ -14,8 +14,8 @@ from flightmode.model.app.releases import OrderKind, OrderRequest, ReleaseOrder,
 from flightmode.model.drills.drill import DRILL_DUTY, DrillHold, DrillKind, DrillRequest, DrillsRecord
 from flightmode.model.monitoring.status import Status, StatusAppMachine, StatusTerm
 from flightmode.parts.app.deploy.orders.checks_duty import ReleaseChecksDuty
+from flightmode.parts.app.deploy.rules.orders import fail_order
 from flightmode.parts.app.deploy.rules.release_comparison import begin_watch
-from flightmode.parts.app.deploy.rules.release_orders import fail_order
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys

@@ -10,7 +10,7 @@ import pytest
 from flightmode.errors import DeployBusy
 from flightmode.model.app.releases import OrderKind, OrderRequest, ReleaseOrder, ReleasesRecord
 from flightmode.parts.app.deploy.orders.conductor_duty import MOST_STARTS, ConductorDuty, ConductorTiming
-from flightmode.parts.app.deploy.rules.release_orders import Orderer, fail_order, open_order
+from flightmode.parts.app.deploy.rules.orders import Orderer, fail_order, open_order
 from flightmode.parts.app.deploy.store.archives import UploadedArchives
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.steward.loop import StewardClocks

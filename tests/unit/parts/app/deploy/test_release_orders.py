@@ -21,7 +21,7 @@ from flightmode.model.app.releases import (
 )
 from flightmode.model.traffic.proxy_traffic import ProxyTraffic
 from flightmode.parts.app.deploy.rules.catch_up import LONGEST_WAIT_S, SETTLE_S, MachineReleases, advance_catch_up
-from flightmode.parts.app.deploy.rules.release_orders import (
+from flightmode.parts.app.deploy.rules.orders import (
     Orderer,
     end_order,
     fail_order,

@@ -24,8 +24,8 @@ from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.model.app.releases import DeployResult
 from flightmode.model.backups.staging_copy_record import STAGING_USER, StagingCopyRecord
 from flightmode.parts.app.deploy.over_ssh import Deployer
-from flightmode.parts.app.deploy.staging import staging_install_scripts
-from flightmode.parts.app.deploy.staging.staging_deploy import StagingDeploy
+from flightmode.parts.app.deploy.staging import site_files
+from flightmode.parts.app.deploy.staging.deploy import StagingDeploy
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.pki.private_files import write_private
 from flightmode.remote.port import RemoteCommandResult
@@ -56,19 +56,19 @@ class StagingHost(Host):
             had = {f"{sha256(t.encode()).hexdigest()}  {path}" for path, t in self.files.items()}
             wanted = shlex.split(command.partition(" | ")[0])[2:]
             return RemoteCommandResult(0, "\n".join({*wanted} - had), "")
-        if command == staging_install_scripts.LIST_OWN_UNITS:
+        if command == site_files.LIST_OWN_UNITS:
             return RemoteCommandResult(0, " ".join(self.units), "")
-        if command.endswith(staging_install_scripts.RESET):
+        if command.endswith(site_files.RESET):
             self.files, self.current, self.passed, self.migrated, self.record = {}, "", "", "", ""
         if "collect_releases" in command and "systemctl" not in command:
             return RemoteCommandResult(0, "{}", "")
         if command.startswith("cat "):
             return RemoteCommandResult(1, "", "No such file or directory")
-        parts = {"login": "psycopg", "provision": staging_install_scripts.IS_PROVISIONED}
+        parts = {"login": "psycopg", "provision": site_files.IS_PROVISIONED}
         parts |= {f"entry {json.loads(given)['host']}": ""} if "class StagingProbe" in command else {}
         if broken := [key for key in self.site.broken & parts.keys() if parts[key] in command]:
             return RemoteCommandResult(1, broken[0], "")
-        if command.endswith((staging_install_scripts.RESET, staging_install_scripts.LOAD)):
+        if command.endswith((site_files.RESET, site_files.LOAD)):
             return OK
         return await super().run(command.replace("flightmode-staging-migrate", "flightmode-migrate"))
 

@@ -13,7 +13,7 @@ from flightmode.cli.output import err
 from flightmode.model.app.app_paths import STAGING
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, News
-from flightmode.parts.app.deploy.provision import apply_app_settings, unexpanded_secrets
+from flightmode.parts.app.deploy.provision import app_update, unexpanded_secrets
 from flightmode.parts.app.machines.provision.environment import read_app_secrets, render_environment_file
 from flightmode.pki import write_private
 from flightmode.provision.desired.desired_state import DesiredHost
@@ -84,10 +84,10 @@ async def test_provision_names_them_before_it_restarts_the_application(
     old: OldSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     news = list[News]()
-    monkeypatch.setattr(apply_app_settings, "check_new_settings", AsyncMock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(app_update, "check_new_settings", AsyncMock(side_effect=KeyboardInterrupt))
     planned = [(old.desired_host("ams"), HostPlan("ams", (), (), app=AppWork.RESTART))]
     with pytest.raises(KeyboardInterrupt):
-        await apply_app_settings.AppUpdate(load_cluster_dir(old.toml), planned, news.append).update_machines()
+        await app_update.AppUpdate(load_cluster_dir(old.toml), planned, news.append).update_machines()
     assert [NAMED in item.text for item in news if isinstance(item, Caution)] == [True]
 
 

@@ -16,8 +16,8 @@ from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.app.releases import ReleasesRecord
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason, name_running_release
-from flightmode.parts.app.deploy.run import one_off_scripts
-from flightmode.parts.app.deploy.staging.staging_install_scripts import derive_site_config
+from flightmode.parts.app.deploy.run import scripts
+from flightmode.parts.app.deploy.staging.site_files import derive_site_config
 from flightmode.parts.app.deploy.steps import run_migration
 from flightmode.parts.app.machines.provision.units import render_app_units
 from flightmode.parts.app.release.archive import PackedRelease
@@ -84,8 +84,8 @@ def test_all_that_runs_the_application_has_its_tmp_on_the_disk() -> None:
     site = derive_site_config(CONFIG)
     texts = [job.content.decode(), *render_app_units(CONFIG).values(), *render_app_units(site).values()]
     for config in (CONFIG, site):
-        run = one_off_scripts.OneOffRun(config.app.instance, "a", "token")
-        texts += [one_off_scripts.start_command(config, run, has_terminal=False)]
+        run = scripts.OneOffRun(config.app.instance, "a", "token")
+        texts += [scripts.start_command(config, run, has_terminal=False)]
         texts += [build_release(config, "a"), run_migration(config, "a", "a.1")]
     for text in texts:
         at = site.app.instance if f"User={site.app.instance.user}" in text else PRODUCTION

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
+from pathlib import Path
 from typing import Any, Final
 
 from starlette.requests import Request
@@ -15,12 +16,14 @@ from flightmode.api.endpoint import Route
 from flightmode.api.routes import bodies
 from flightmode.api.routes.context import ApiPart
 from flightmode.api.server.auth import CallerKind, caller_of
-from flightmode.errors import RequestOpen, RequestWrong, StoreUnknown
+from flightmode.config import Config
+from flightmode.errors import AgentUnavailable, RequestOpen, RequestWrong, StoreUnknown
+from flightmode.machine.processes import TOML
 from flightmode.model.app.releases import CHUNK_BYTES, OrderProgress, OrderRequest, ReleaseOrder, ReleasesOverview
 from flightmode.model.cluster.audit_log import AuditEntry
-from flightmode.parts.app.deploy.api import release_endpoints as endpoints
-from flightmode.parts.app.deploy.rules import release_orders
-from flightmode.parts.app.deploy.rules.release_orders import Orderer, OrderTargets
+from flightmode.parts.app.deploy.api import endpoints
+from flightmode.parts.app.deploy.rules import orders
+from flightmode.parts.app.deploy.rules.orders import Orderer, OrderTargets
 from flightmode.parts.app.deploy.store.archives import UploadedArchives
 from flightmode.parts.app.deploy.store.cluster_activity import read_cluster_activity
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
@@ -77,10 +80,10 @@ class ReleaseRoutes:
         record = (await self.records.read()).value
         progress = await self.records.read_progress()
         if reader is not Orderer.OWNER:
-            record = release_orders.hide_settings(record)
+            record = orders.hide_settings(record)
         if reader not in (Orderer.OWNER, Orderer.CI):
             # Only those who can deploy may read what the application reads.
-            record = release_orders.hide_output(record)
+            record = orders.hide_output(record)
             progress = OrderProgress(progress.order_id)
         return ReleasesOverview(self.wall_s(), record, progress)
 
@@ -102,17 +105,17 @@ class ReleaseRoutes:
 
     async def submit_order(self, order: ReleaseOrder, orderer: Orderer) -> None:
         """Check the order, and store it with its line of the audit log.  Raises what the rules raise, StoreError."""
-        release_orders.require_permission(order.request, orderer)
-        release_orders.validate_order(order, self.read_targets())
+        orders.require_permission(order.request, orderer)
+        orders.validate_order(order, self.read_targets())
         store = self.records.store
         for _ in range(_TRIES):
             before = await self.records.read()
-            if release_orders.is_repeated(before.value, order.request):
+            if orders.is_repeated(before.value, order.request):
                 return
             activity, is_same_activity = await read_cluster_activity(store, self.records.cluster, order.wall_s)
-            release_orders.require_right_time(order.request, orderer, activity)
-            after = release_orders.open_order(before.value, order, orderer)
-            audit_entry = AuditEntry(order.by, release_orders.describe_order(after), order.wall_s)
+            orders.require_right_time(order.request, orderer, activity)
+            after = orders.open_order(before.value, order, orderer)
+            audit_entry = AuditEntry(order.by, orders.describe_order(after), order.wall_s)
             if await self.records.replace(before, after, audit_entry, is_same_activity):
                 self.on_new_order()
                 return
@@ -120,7 +123,7 @@ class ReleaseRoutes:
 
     async def upload_archive(self, request: Request) -> Response:
         digest = request.path_params["digest"]
-        if re.fullmatch(release_orders.DIGEST, digest) is None:
+        if re.fullmatch(orders.DIGEST, digest) is None:
             raise RequestWrong("the path must end in the archive's SHA-256, in lower-case hex")
         offset = _parse_count(request, "offset")
         size = _parse_count(request, "size")
@@ -160,3 +163,20 @@ def _has_no_news(overview: ReleasesOverview, order_id: str, known_lines: int) ->
     if order is None or order.request.id != order_id:
         return False
     return overview.progress.order_id != order_id or len(overview.progress.lines) <= known_lines
+
+
+_KEYS: Final = frozenset(("build", "migrate", "database", "frontend", "python_packages", "command", "image"))
+
+
+def read_packing_settings(config: Config, path: Path = TOML) -> dict[str, Any]:
+    """Read them from the file, because `provision` restarts no agent for them.  Raises AgentUnavailable."""
+    import tomllib
+
+    try:
+        app = tomllib.loads(path.read_text()).get("app", {})
+    except FileNotFoundError:
+        # `provision` has not set up this machine.
+        app = config.app.model_dump(mode="json", include=set(_KEYS), exclude_defaults=True)
+    except (OSError, ValueError) as failure:
+        raise AgentUnavailable(f"{path} can't be read: {failure}") from None
+    return {key: value for key, value in app.items() if key in _KEYS}

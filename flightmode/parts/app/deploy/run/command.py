@@ -20,9 +20,9 @@ from flightmode.model.app.app_paths import STAGING
 from flightmode.operations.clients.machine_login import ssh_login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.parts.app.deploy.run import one_off_scripts
-from flightmode.parts.app.deploy.run.one_off_placement import OneOffCandidate, choose_machine, find_newest_record
-from flightmode.parts.app.deploy.run.one_off_scripts import OneOffRun
+from flightmode.parts.app.deploy.run import scripts
+from flightmode.parts.app.deploy.run.placement import OneOffCandidate, choose_machine, find_newest_record
+from flightmode.parts.app.deploy.run.scripts import OneOffRun
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import SshLink, run_on_each
 from flightmode.parts.app.machines.state import DeployMachineState
@@ -36,7 +36,7 @@ from flightmode.remote.terminal import SshShell, has_terminal
 
 Connect = Callable[[ClusterDir, str], Awaitable[InteractiveHost]]
 
-_RENEW_S: Final = one_off_scripts.LEASE_S / 6
+_RENEW_S: Final = scripts.LEASE_S / 6
 _ANSWER_S: Final = 60.0
 
 
@@ -150,30 +150,30 @@ def _choose_and_report_machine(
 async def _run_on_machine(
     cluster_dir: ClusterDir, name: str, shell: InteractiveHost, run: OneOffRun, words: Sequence[str]
 ) -> int:
-    async with shell.open_command_streams(one_off_scripts.hold_lease(run)) as lease:
-        lease.write(one_off_scripts.encode_command(run, [*map(os.fsencode, words)]))
-        said = await _read_until(lease, one_off_scripts.READY)
-        if said[-1:] != [one_off_scripts.READY]:
+    async with shell.open_command_streams(scripts.hold_lease(run)) as lease:
+        lease.write(scripts.encode_command(run, [*map(os.fsencode, words)]))
+        said = await _read_until(lease, scripts.READY)
+        if said[-1:] != [scripts.READY]:
             why = b"".join(said).decode(errors="replace").strip() or "it gave no answer"
             raise CommandNotStarted(f"{name} did not start the command: {why}")
         renewal = start_reported_task(_keep_renewing_lease(lease))
         try:
-            start = one_off_scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
-            await shell.run_attached(start, lambda: lease.write(one_off_scripts.INTERRUPT))
+            start = scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
+            await shell.run_attached(start, lambda: lease.write(scripts.INTERRUPT))
         except HostUnreachable as failure:
             raise _build_cut_off_error(failure.message) from None
         finally:
             renewal.cancel()
-        lease.write(one_off_scripts.REPORT)
-        said = await _read_until(lease, one_off_scripts.OUTCOME.encode())
+        lease.write(scripts.REPORT)
+        said = await _read_until(lease, scripts.OUTCOME.encode())
     outcome = b"".join(said[-1:]).decode(errors="replace").strip()
-    if outcome == one_off_scripts.OUTCOME:
+    if outcome == scripts.OUTCOME:
         hint = f"sudo journalctl --unit={run.unit}"
         if not cluster_dir.is_installed:
             hint = f"ssh {cluster_dir.ssh_arguments(cluster_dir.host_of(name))} journalctl --unit={run.unit}"
         text = f"systemd on {name} could not start the command in its sandbox"
         raise CommandNotStarted(text, hint=hint)
-    status = outcome.removeprefix(one_off_scripts.OUTCOME)
+    status = outcome.removeprefix(scripts.OUTCOME)
     if not (status.isascii() and status.isdigit()):
         raise _build_cut_off_error(f"{name} did not report how the command ended")
     return int(status)
@@ -194,11 +194,11 @@ async def _read_until(lease: CommandStreams, start: bytes) -> list[bytes]:
 async def _keep_renewing_lease(lease: CommandStreams) -> None:
     while True:
         await asyncio.sleep(_RENEW_S)
-        lease.write(one_off_scripts.RENEW)
+        lease.write(scripts.RENEW)
 
 
 def _build_cut_off_error(cause: str) -> CommandCutOff:
     return CommandCutOff(
         f"{cause}.\nThe command may have done some or all of its work, and was not repeated. "
-        f"If it still runs, its machine stops it within {one_off_scripts.LEASE_S} s."
+        f"If it still runs, its machine stops it within {scripts.LEASE_S} s."
     )

@@ -11,7 +11,7 @@ from flightmode.config.derived.derived_values import jobs_of
 from flightmode.model.app.app_paths import STAGING
 from flightmode.model.hosts.durable_shell import render_flush
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON, release_python_argv
-from flightmode.parts.app.deploy.staging.staging_site_state import LIST_UNITS, REMOVE_UNITS
+from flightmode.parts.app.deploy.staging.provision import LIST_UNITS, REMOVE_UNITS
 from flightmode.parts.app.machines.image_access import ENTER_PROGRAM
 from flightmode.parts.app.machines.provision.environment import render_environment_file
 from flightmode.parts.app.machines.provision.staging_site_isolation import (

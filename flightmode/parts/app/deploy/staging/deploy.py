@@ -26,9 +26,9 @@ from flightmode.operations.local.progress_events import Caution, Report, ignore_
 from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.rollout import CHECK_S, DeployRollout
 from flightmode.parts.app.deploy.rules.next_step import DeployInputs
-from flightmode.parts.app.deploy.staging import staging_install_scripts, staging_probe
-from flightmode.parts.app.deploy.staging.find_staging_database import StagingCopyAccess, find_copy
-from flightmode.parts.app.deploy.staging.staging_environment import build_staging_environment, refuse_production_values
+from flightmode.parts.app.deploy.staging import probe, site_files
+from flightmode.parts.app.deploy.staging.environment import build_staging_environment, refuse_production_values
+from flightmode.parts.app.deploy.staging.find_copy import StagingCopyAccess, find_copy
 from flightmode.parts.app.machines import disk_scripts
 from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
 from flightmode.parts.app.machines.links import Connect, SshLink, connect_by_ssh, find_problem, try_on_each
@@ -103,12 +103,12 @@ class StagingDeploy:
             ((name, link),) = machines.links.items()
             assert isinstance(link, SshLink)
             remote = link.remote
-            is_ready = (await remote.run(staging_install_scripts.IS_PROVISIONED)).status == 0
+            is_ready = (await remote.run(site_files.IS_PROVISIONED)).status == 0
             if not (is_ready and self.password_file.exists()):
                 text = f"{name} is not set up for [app.staging] yet"
                 raise RequestWrong(text, hint="flightmode provision")
             async with machines.hold_lock():
-                files = staging_install_scripts.list_site_files(config, variables, at)
+                files = site_files.list_site_files(config, variables, at)
                 await _install_site_files(machines, name, remote, files)
                 await _check_copy_login(machines, name, copy)
                 rollout = DeployRollout(
@@ -124,12 +124,12 @@ class StagingDeploy:
         """The site's own entry must lead to it.  Another one may be down."""
         config = self.cluster_dir.config
         login = authorization_header(read_secret(self.password_file.parent, SECRET))
-        command = join(module_source_argv(staging_probe))
+        command = join(module_source_argv(probe))
 
         async def visit(entry: str) -> Problem | None:
             host, port = self.cluster_dir.host_of(entry), config.entry.https_port
             path = health_check_path(config)
-            asked = staging_probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
+            asked = probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
             ran = await remote.run(command, stdin=json.dumps(asdict(asked)).encode())
             return find_problem(ran)
 
@@ -143,7 +143,7 @@ class StagingDeploy:
 def select_staging_site(cluster_dir: ClusterDir) -> ClusterDir:
     """Return the settings in which the staging site is the application.  Raises RequestWrong."""
     StagingDeploy(cluster_dir, ignore_progress).refuse_without_site()
-    return ClusterDir(staging_install_scripts.derive_site_config(cluster_dir.config), cluster_dir.path)
+    return ClusterDir(site_files.derive_site_config(cluster_dir.config), cluster_dir.path)
 
 
 async def _install_site_files(
@@ -153,10 +153,10 @@ async def _install_site_files(
     command = disk_scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
     units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
     differs = (await remote.run(command)).out.strip()
-    if not differs and units == {*(await remote.run(staging_install_scripts.LIST_OWN_UNITS)).out.split()}:
+    if not differs and units == {*(await remote.run(site_files.LIST_OWN_UNITS)).out.split()}:
         return
     machines.report(f"{name}: installing the site's settings, and the address of the copy")
-    for script, written in ((staging_install_scripts.RESET, files[:-1]), (staging_install_scripts.LOAD, files[-1:])):
+    for script, written in ((site_files.RESET, files[:-1]), (site_files.LOAD, files[-1:])):
         if problem := await machines.try_step(name, RunScript(script)):
             raise DeployUnfinished(f"{name} can't set up the staging site:\n{problem.text}")
         for each in written:
@@ -165,7 +165,7 @@ async def _install_site_files(
 
 
 async def _check_copy_login(machines: DeployMachines, name: str, copy: StagingCopyAccess) -> None:
-    if problem := await machines.try_step(name, RunScript(staging_install_scripts.log_in_to_copy(machines.config))):
+    if problem := await machines.try_step(name, RunScript(site_files.log_in_to_copy(machines.config))):
         quoted = "".join(f"\n  | {line}" for line in problem.text.splitlines())
         raise StagingCopyUnusable(
             f"the staging site on {name} can't use the copy on {copy.node}:{quoted}\n"
