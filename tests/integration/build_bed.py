@@ -19,12 +19,12 @@ from uv import find_uv_bin
 
 from flightmode.config import parse_config
 from flightmode.errors import BuildFailed
-from flightmode.parts.app.deploy.rollout import DeployRollout
+from flightmode.parts.app.deploy.failure_report import FailureReport
 from flightmode.parts.app.deploy.rules import next_step
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import SshLink
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
-from flightmode.parts.app.release.source.builder import ReleaseBuilder
+from flightmode.parts.app.release.builder import choose_builder
 from flightmode.parts.app.release.source.install_scripts import get_locked_uv
 from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.provision.release.binaries_and_platforms import HostPlatform
@@ -153,10 +153,12 @@ class BuildBed:
         packed = pack_release(self.shop / directory, "HEAD", config.app)
         machines = DeployMachines(config, {"ams": SshLink(config, self.machine)}, self.news.append)
         async with machines.hold_lock():
-            rollout = DeployRollout(machines, None, packed.archive)  # type: ignore[arg-type]
-            if problem := (await ReleaseBuilder(machines, ["ams"], packed.release).build(packed.archive)).get("ams"):
+            builder = choose_builder(machines, packed.release, packed.archive)
+            if problem := (await builder.build(["ams"])).get("ams"):
                 failure = next_step.DeployFailure(kind=next_step.DeployStepKind.BUILD, machine="ams", problem=problem)
-                error = rollout._build_error(failure, packed.release)
+                error = FailureReport(
+                    machines, packed.release, failure, next_step.DeployProgress(), builder
+                ).build_error()
                 assert isinstance(error, BuildFailed)
                 raise error
         return packed.release

@@ -86,7 +86,7 @@ def _check_project(cluster_dir: ClusterDir) -> list[Finding]:
     if project is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.parts.app.release.check.check_project import check_app
+    from flightmode.parts.app.release.check_project import check_app
 
     try:
         warnings = [advise(each) for each in check_app(cluster_dir.config, home)]

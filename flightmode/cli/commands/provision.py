@@ -24,7 +24,7 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.operations.local.unfinished_node_replacements import require_nothing_pending
 from flightmode.operations.rollout.provision import preview_plans
 from flightmode.operations.rollout.provision import provision as bring
-from flightmode.parts.app.release.check.check_project import check_app
+from flightmode.parts.app.release.check_project import check_app
 from flightmode.process.durable_write import write_file
 from flightmode.provision.plan import HostPlan, summarize_plans
 from flightmode.provision.plan_cluster_from_backup import (

@@ -112,14 +112,14 @@ class ReleaseChange:
             migrates=bool(machines.config.app.migrate),
             left_out=tuple(machines.left_out),
             drained_by_user=await self.traffic.list_user_drains(),
-            asks=True,
-            judges=rollout.judge is not None,
+            checks_release=True,
+            compares_errors=rollout.judge is not None,
         )
         async with report_deploy_events(self.cluster_dir, "rollback" if is_rollback else "deploy", release):
             await rollout.roll_out(release, inputs, is_rollback=is_rollback)
         names = self.require_all_machines(release)
         restarted = tuple(name for name in names if name in rollout.progress.switched)
-        return DeployResult(names, release, before.good, restarted, rollout.has_migrated, tuple(rollout.warnings))
+        return DeployResult(names, release, before.good, restarted, rollout.has_migrated, rollout.warnings)
 
     def _refuse_unprovisioned_machines(self) -> None:
         for name, path in self.machines.missing.items():

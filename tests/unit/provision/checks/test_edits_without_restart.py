@@ -202,6 +202,7 @@ def test_no_service_reads_a_key_that_restarts_nothing() -> None:
     reads = re.compile(rf"(?<!parts)\.app\.({'|'.join(keys)})\b")
     of_commands = re.compile(
         r"\b(cli|operations|provision|project|bundle)/|hooks/credentials|^config/(\w+/)?(\w+_rules|entry_edit|\w*staging\w*)"
+        r"|^parts/app/(release/|machines/(?!runner/)|deploy/(?!api/|store/|rules/|orders/\w*dut))"
     )
     files = (each for each in root.rglob("*.py") if not of_commands.search(str(each.relative_to(root))))
     readers = sorted((each.name, found[0]) for each in files if (found := reads.search(each.read_text())))

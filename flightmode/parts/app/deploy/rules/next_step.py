@@ -29,9 +29,9 @@ class DeployInputs:
     migrates: bool = False
     left_out: tuple[str, ...] = ()
     drained_by_user: frozenset[str] = frozenset()
-    asks: bool = False
+    checks_release: bool = False
     """Whether the built release is loaded and asked about its settings."""
-    judges: bool = False
+    compares_errors: bool = False
     """Whether the first machine's customers decide if the others follow."""
     is_catch_up: bool = False
 
@@ -40,12 +40,12 @@ class DeployStepKind(Enum):
     """The kinds of steps, in the order of a deploy.  DRAIN, SWITCH and UNDRAIN are repeated for each machine."""
 
     BUILD = auto()
-    SHARE = auto()
+    COPY_STATIC_FILES = auto()
     """Give every machine the static files."""
-    ASK = auto()
+    CHECK_RELEASE = auto()
     """Load the built release, and judge its settings."""
     MIGRATE = auto()
-    CHECK = auto()
+    CHECK_HEALTH = auto()
     DRAIN = auto()
     PAUSE = auto()
     """Keep these machines' workers from taking tasks, which a newer release is about to queue, or still queues."""
@@ -53,9 +53,9 @@ class DeployStepKind(Enum):
     """Change the link, restart, and check.  Without a release: stop."""
     RESUME = auto()
     UNDRAIN = auto()
-    JUDGE = auto()
+    COMPARE_ERRORS = auto()
     """Compare what the customers of these machines get with what the others get."""
-    HOLD = auto()
+    DRAIN_LEFT_OUT = auto()
     """Drain the machines that were left out, so that they don't return with another release."""
     END = auto()
 
@@ -99,10 +99,10 @@ class DeployProgress:
     paused: frozenset[str] = frozenset()
     """The machines whose workers this run has paused.  An earlier run may have died within that step."""
     resumed: frozenset[str] = frozenset()
-    has_held: bool = False
-    has_shared: bool = False
-    has_asked: bool = False
-    has_judged: bool = False
+    has_drained_left_out: bool = False
+    has_copied_static_files: bool = False
+    has_checked_release: bool = False
+    has_compared_errors: bool = False
     failure: DeployFailure | None = None
     """The first failure.  From then on, the run goes back."""
 
@@ -156,21 +156,21 @@ def next_step(
     step = _keep_tasks_from_older_workers(step, record, machines, progress)
     if step is not None:
         return step
-    if inputs.left_out and not progress.has_held and (progress.failure is None or progress.switched):
-        return DeployStep(DeployStepKind.HOLD, inputs.left_out)
+    if inputs.left_out and not progress.has_drained_left_out and (progress.failure is None or progress.switched):
+        return DeployStep(DeployStepKind.DRAIN_LEFT_OUT, inputs.left_out)
     return DeployStep(DeployStepKind.END)
 
 
 def record_step_result(progress: DeployProgress, step: DeployStep, problems: Problems) -> DeployProgress:
     """Return the progress after a step.  The first problem of the release makes the run go back."""
     progress = _mark_step_done(progress, step)
-    if step.kind in (DeployStepKind.CHECK, DeployStepKind.SWITCH):
+    if step.kind in (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH):
         progress = _record_health(progress, step.machines, problems)
     if progress.failure is not None:
         return progress
     for name, problem in problems.items():
         # A machine that was unhealthy before its switch stops nothing: the new release may be its repair.
-        if step.kind is not DeployStepKind.CHECK or name in progress.switched:
+        if step.kind is not DeployStepKind.CHECK_HEALTH or name in progress.switched:
             progress = _record_health(progress, [name], {name: problem})
             return replace(progress, failure=DeployFailure(step.kind, name, problem))
     return progress
@@ -186,10 +186,10 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
             return replace(progress, paused=progress.paused | names, resumed=progress.resumed - names)
         case DeployStepKind.RESUME:
             return replace(progress, paused=progress.paused - names, resumed=progress.resumed | names)
-        case DeployStepKind.SHARE:
-            return replace(progress, has_shared=True)
-        case DeployStepKind.ASK:
-            return replace(progress, has_asked=True)
+        case DeployStepKind.COPY_STATIC_FILES:
+            return replace(progress, has_copied_static_files=True)
+        case DeployStepKind.CHECK_RELEASE:
+            return replace(progress, has_checked_release=True)
         case DeployStepKind.DRAIN:
             return replace(progress, drained=progress.drained | names)
         case DeployStepKind.SWITCH if is_going_back:
@@ -201,10 +201,10 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
                 # A release may fail only with customers, so it is checked again before the next step.
                 progress = _forget_health(progress, progress.switched)
             return replace(progress, drained=progress.drained - names, undrained=progress.undrained | names)
-        case DeployStepKind.JUDGE:
-            return replace(progress, has_judged=True)
-        case DeployStepKind.HOLD:
-            return replace(progress, has_held=True)
+        case DeployStepKind.COMPARE_ERRORS:
+            return replace(progress, has_compared_errors=True)
+        case DeployStepKind.DRAIN_LEFT_OUT:
+            return replace(progress, has_drained_left_out=True)
         case _:
             # The machines themselves remember a build and a migration.
             return progress
@@ -280,15 +280,15 @@ def _next_forward_step(
     names = tuple(machine.name for machine in machines)
     if lacking := tuple(machine.name for machine in machines if release not in machine.built):
         return DeployStep(DeployStepKind.BUILD, lacking, release)
-    if not progress.has_shared:
-        return DeployStep(DeployStepKind.SHARE, names, release)
-    if inputs.asks and not record.is_rollback and not progress.has_asked:
-        return DeployStep(DeployStepKind.ASK, names, release)
+    if not progress.has_copied_static_files:
+        return DeployStep(DeployStepKind.COPY_STATIC_FILES, names, release)
+    if inputs.checks_release and not record.is_rollback and not progress.has_checked_release:
+        return DeployStep(DeployStepKind.CHECK_RELEASE, names, release)
     is_new = release != record.good and not record.is_rollback
     if inputs.migrates and is_new and all(machine.migrated != record.attempt for machine in machines):
         return DeployStep(DeployStepKind.MIGRATE, (machines[0].name,), release)
     if unchecked := tuple(name for name in names if name not in progress.healthy and name not in progress.problems):
-        return DeployStep(DeployStepKind.CHECK, unchecked, release)
+        return DeployStep(DeployStepKind.CHECK_HEALTH, unchecked, release)
     done = [
         machine.name
         for machine in machines
@@ -298,9 +298,9 @@ def _next_forward_step(
     if undrain := _next_undrain_step(done, record, progress):
         return undrain
     # A lone machine is judged only when it goes back.  After a deploy, the steward watches it.
-    can_judge = bool(waiting) or (len(machines) == 1 and record.is_rollback)
-    if inputs.judges and done and can_judge and release != record.good and not progress.has_judged:
-        return DeployStep(DeployStepKind.JUDGE, tuple(done), release)
+    can_compare = bool(waiting) or (len(machines) == 1 and record.is_rollback)
+    if inputs.compares_errors and done and can_compare and release != record.good and not progress.has_compared_errors:
+        return DeployStep(DeployStepKind.COMPARE_ERRORS, tuple(done), release)
     return _next_switch_step(waiting, record, inputs, progress)
 
 

@@ -115,7 +115,7 @@ class StagingDeploy:
                     machines, _StagingTraffic(None, machines), packed.archive, read_chunk=packed.read_chunk
                 )
                 previous = machines.record.good
-                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate), asks=True))
+                await rollout.roll_out(packed.release, DeployInputs(bool(config.app.migrate), checks_release=True))
                 await self._probe_site(remote, name)
         restarted = tuple(rollout.progress.switched)
         return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)

@@ -109,7 +109,7 @@ def has_failed_on(output: str, package: str) -> bool:
     return any(package in re.sub(r"[_.]", "-", line.lower()) for line in _NOT_COMPILED.findall(output))
 
 
-def explain_build(output: str, package_list: str) -> FailureExplanation:
+def explain_build(output: str, package_list: str = "requirements.txt") -> FailureExplanation:
     """Name the cause of a failed build."""
     text, edit = _unwrap_uv_output(output), sh(t"sensible-editor {package_list}")
     edit = RENEW.get(package_list, edit)

@@ -1,4 +1,4 @@
-"""Brings an image onto the machines: each gets the chunks that it lacks, and unpacks them."""
+"""The `ReleaseBuilder` for an image: each machine gets the chunks that it lacks, and unpacks them."""
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
@@ -11,6 +11,9 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import find_problem, run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
+from flightmode.parts.app.release.check.check_release import check_release
+from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure
+from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
 from flightmode.parts.app.release.image.steps import (
     ListChunks,
     MakeDirectories,
@@ -26,42 +29,55 @@ ReadChunk = Callable[[str], bytes]
 
 @dataclass(slots=True)
 class ImageBuilder:
-    """One image, on its way to the machines in `names`, which are locked."""
+    """One release from an image, on machines that are locked."""
 
     machines: DeployMachines
-    names: Sequence[str]
     release: str
+    archive: bytes = field(repr=False)
     image: ImageRelease
     read_chunk: ReadChunk | None
     _stored: dict[str, set[str]] = field(default_factory=dict)
     """The chunks that each machine says it has."""
 
-    async def build(self, archive: bytes) -> Problems:
+    async def build(self, names: Sequence[str]) -> Problems:
         """Send and unpack the image, and return the problems.  Raises ChunksMissing."""
         machines = self.machines
         sizes = {digest: size for layer in self.image.layers for digest, size in layer.list_chunk_sizes().items()}
-        problems = await try_on_each(self.names, lambda name: self._prepare(name, archive))
+        problems = await try_on_each(names, self._prepare)
         if not problems:
             listings = await run_on_each(machines.links, lambda name: machines.run_step(name, ListChunks()))
             self._stored = {name: set(ran.out.split()) for name, ran in listings.items()}
-            problems = await try_on_each(self.names, lambda name: self._make_room(name, sizes))
+            problems = await try_on_each(names, lambda name: self._make_room(name, sizes))
         for digest, size in sizes.items():
-            lacking = [name for name in self.names if not problems and digest not in self._stored[name]]
+            lacking = [name for name in names if not problems and digest not in self._stored[name]]
             if lacking:
                 problems = await self._send_chunk(digest, size, lacking)
         if not problems:
             unpack = UnpackImage(self.release)
-            problems = await try_on_each(self.names, lambda name: machines.try_step(name, unpack))
-        for name in self.names:
+            problems = await try_on_each(names, lambda name: machines.try_step(name, unpack))
+        for name in names:
             machines.report(f"{name}: {'the image was not unpacked' if problems else 'unpacked'}")
         return problems
 
-    async def _prepare(self, name: str, archive: bytes) -> Problem | None:
+    async def check(self, names: Sequence[str]) -> list[ReleaseFinding]:
+        return await check_release(self.machines, names, self.release, self.image)
+
+    async def check_failed_build(self, problems: Problems) -> list[ReleaseFinding]:
+        """An image whose build has failed is deleted at once, so nothing can be loaded."""
+        return []
+
+    def explain_failed_build(self, output: str) -> None:
+        return None
+
+    def advise_on_failure(self, output: str) -> list[str]:
+        return advise_on_failure(self.image, self.machines.config, output)
+
+    async def _prepare(self, name: str) -> Problem | None:
         machines = self.machines
         machines.report(f"{name}: fetching {self.release}")
         if problem := await machines.try_step(name, MakeDirectories()):
             return problem
-        problem = await machines.send_archive(name, self.release, archive)
+        problem = await machines.send_archive(name, self.release, self.archive)
         return problem or await machines.try_step(name, PrepareImage(self.release))
 
     async def _make_room(self, name: str, sizes: dict[str, int]) -> Problem | None:

@@ -90,7 +90,7 @@ class World:
             assert len(self.paused) < len(self.names)
         elif step.kind in (DeployStepKind.PAUSE, DeployStepKind.RESUME):
             self._change(name, is_paused=step.kind is DeployStepKind.PAUSE)
-        return problem if step.kind in (DeployStepKind.CHECK, DeployStepKind.SWITCH) else ""
+        return problem if step.kind in (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH) else ""
 
     def _change(self, name: str, **fields: Any) -> None:
         self.machines[name] = replace(self.machines[name], **fields)

@@ -23,7 +23,7 @@ from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.server_command import replace_server
 from flightmode.parts.app.release.check.rules.release_findings import ReleaseSetup, judge_release
-from flightmode.parts.app.release.source.builder import ReleaseBuilder
+from flightmode.parts.app.release.source.builder import SourceBuilder
 from flightmode.parts.app.workers.rules.queues import list_heard_queues
 from tests.unit.parts.app.deploy.two_machines import Host, Site
 
@@ -199,7 +199,7 @@ async def test_a_long_build_says_where_its_output_is(site: Site, monkeypatch: py
         return {"ams": Problem("no such package")}
 
     monkeypatch.setattr(rollout, "_BUILD_NEWS_S", 0)
-    monkeypatch.setattr(ReleaseBuilder, "build", build_slowly)
+    monkeypatch.setattr(SourceBuilder, "build", build_slowly)
     with pytest.raises(BuildFailed):
         await site.deploy("b")
     assert str(site.news).count("To see its output: ssh ") == 1

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.parts.app.release.check.check_project import _find_warnings
+from flightmode.parts.app.release.check_project import _find_warnings
 from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY
 from tests.unit.parts.app.project.samples import make_project
 

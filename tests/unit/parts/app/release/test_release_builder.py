@@ -18,7 +18,7 @@ from flightmode.parts.app.project.rules.build_plan import plan_build
 from flightmode.parts.app.project.rules.python_ranking import SURVEYED, SurveyedPackage, SurveyedPython, WheelSurvey
 from flightmode.parts.app.release.source import install_scripts
 from flightmode.parts.app.release.source import steps as source_steps
-from flightmode.parts.app.release.source.builder import ReleaseBuilder
+from flightmode.parts.app.release.source.builder import SourceBuilder
 from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.parts.app.release.source.wheel_survey import survey_wheels
 from flightmode.remote.port import RemoteCommandResult
@@ -88,8 +88,8 @@ async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = 
     machines = DeployMachines(CONFIG, {name: SshLink(CONFIG, host) for name, host in hosts.items()}, ams.news.append)
     built = {name: frozenset(() if each.is_half_built else each.has) for name, each in hosts.items()}
     machines.seen = {name: DeployMachineState(name, each.current, built=built[name]) for name, each in hosts.items()}
-    builder = ReleaseBuilder(machines, [name for name in hosts if "release" not in built[name]], "release")
-    problems = await builder.build(pack_release(home, "HEAD", CONFIG.app).archive)
+    builder = SourceBuilder(machines, "release", pack_release(home, "HEAD", CONFIG.app).archive)
+    problems = await builder.build([name for name in hosts if "release" not in built[name]])
     return max((problem.text for problem in problems.values()), default="")
 
 
