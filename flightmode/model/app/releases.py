@@ -38,6 +38,8 @@ RELEASE_SETTINGS: Final = (
     "python_mirror",
 )
 """The keys of [app] that the owner's order may carry, so that an edit counts without `provision`."""
+PACKING_SETTINGS: Final = ("build", "migrate", "database", "python_packages", "frontend", "command", "image")
+"""The keys of [app] that packing a release reads.  CI gets them from `SETTINGS_PATH`."""
 
 
 class OrderKind(StrEnum):

@@ -1,4 +1,4 @@
-"""Describes /releases and the paths below it.  Every node loads this, also without [app]."""
+"""Describes /releases and the paths below it.  Every node loads this module, even without [app]."""
 
 from collections.abc import Callable
 from functools import partial
@@ -114,7 +114,7 @@ UPLOAD_ARCHIVE: Final = POST(
 
 
 def list_refusing_routes(build_error: Callable[[], FlightmodeError]) -> list[Route]:
-    """Return the routes of a node that takes no orders."""
+    """Return the routes for the witness or a node without [app], which answer each request with that error."""
 
     async def refuse(endpoint: Endpoint, request: Request) -> Response:
         if endpoint.body is not None:

@@ -1,4 +1,4 @@
-"""`/releases`: takes uploads and orders, and shows how far the cluster is with them."""
+"""Handles /releases: accepts uploads and orders, and reports the orders' progress."""
 
 import asyncio
 import os
@@ -19,7 +19,14 @@ from flightmode.api.server.auth import CallerKind, caller_of
 from flightmode.config import Config
 from flightmode.errors import AgentUnavailable, RequestOpen, RequestWrong, StoreUnknown
 from flightmode.machine.processes import TOML
-from flightmode.model.app.releases import CHUNK_BYTES, OrderProgress, OrderRequest, ReleaseOrder, ReleasesOverview
+from flightmode.model.app.releases import (
+    CHUNK_BYTES,
+    PACKING_SETTINGS,
+    OrderProgress,
+    OrderRequest,
+    ReleaseOrder,
+    ReleasesOverview,
+)
 from flightmode.model.cluster.audit_log import AuditEntry
 from flightmode.parts.app.deploy.api import endpoints
 from flightmode.parts.app.deploy.rules import orders
@@ -62,6 +69,7 @@ class ReleaseRoutes:
         ]
 
     async def get_releases(self, request: Request) -> Response:
+        """Answer with the overview.  If the caller has all the progress of an open order, wait for more first."""
         order_id = request.query_params.get("order", "")
         known_lines = _parse_count(request, "after", default="0")
         reader = _ORDERERS[caller_of(request).kind]
@@ -76,13 +84,13 @@ class ReleaseRoutes:
         return JSONResponse(codec.to_data(overview))
 
     async def _read_overview(self, reader: Orderer) -> ReleasesOverview:
-        # In this order, an outcome never comes without its last lines.
+        # Read the record first, so that an outcome always comes with its last lines of progress.
         record = (await self.records.read()).value
         progress = await self.records.read_progress()
         if reader is not Orderer.OWNER:
             record = orders.hide_settings(record)
         if reader not in (Orderer.OWNER, Orderer.CI):
-            # Only those who can deploy may read what the application reads.
+            # The output may reveal the application's secrets, which only those who can deploy could read anyway.
             record = orders.hide_output(record)
             progress = OrderProgress(progress.order_id)
         return ReleasesOverview(self.wall_s(), record, progress)
@@ -92,19 +100,18 @@ class ReleaseRoutes:
 
     async def get_wanted(self, _: Request) -> Response:
         deploys = (await self.records.read()).value.deploys
-        is_known = deploys is not None and bool(deploys.good)
-        return JSONResponse({"release": deploys.good if deploys and is_known else None})
+        return JSONResponse({"release": deploys.good if deploys and deploys.good else None})
 
     async def place_order(self, request: Request) -> Response:
         submission = (await bodies.parse_body(request, endpoints.ReleaseOrderBody)).root
-        asked = OrderRequest(**{key.name: getattr(submission, key.name) for key in fields(OrderRequest)})
+        order_request = OrderRequest(**{key.name: getattr(submission, key.name) for key in fields(OrderRequest)})
         caller = caller_of(request)
-        order = ReleaseOrder(asked, caller.name, self.wall_s(), submission.holders)
+        order = ReleaseOrder(order_request, caller.name, self.wall_s(), submission.holders)
         await self.submit_order(order, _ORDERERS[caller.kind])
-        return JSONResponse({"id": asked.id}, 202)
+        return JSONResponse({"id": order_request.id}, 202)
 
     async def submit_order(self, order: ReleaseOrder, orderer: Orderer) -> None:
-        """Check the order, and store it with its line of the audit log.  Raises what the rules raise, StoreError."""
+        """Check the order, and store it with its audit entry.  Raises the errors of `rules/orders.py`, StoreError."""
         orders.require_permission(order.request, orderer)
         orders.validate_order(order, self.read_targets())
         store = self.records.store
@@ -112,11 +119,11 @@ class ReleaseRoutes:
             before = await self.records.read()
             if orders.is_repeated(before.value, order.request):
                 return
-            activity, is_same_activity = await read_cluster_activity(store, self.records.cluster, order.wall_s)
+            activity, activity_unchanged = await read_cluster_activity(store, self.records.cluster, order.wall_s)
             orders.require_right_time(order.request, orderer, activity)
             after = orders.open_order(before.value, order, orderer)
             audit_entry = AuditEntry(order.by, orders.describe_order(after), order.wall_s)
-            if await self.records.replace(before, after, audit_entry, is_same_activity):
+            if await self.records.replace(before, after, audit_entry, activity_unchanged):
                 self.on_new_order()
                 return
         raise StoreUnknown("others keep changing the releases or the audit log, so the request was not stored")
@@ -146,8 +153,25 @@ class ReleaseRoutes:
 
 
 def build_release_part(routes: ReleaseRoutes) -> ApiPart:
-    """Serve these routes, and keep drills and major upgrades away from an open order."""
+    """Serve these routes, and refuse drills and major upgrades while an order is open."""
     return ApiPart(routes.list_routes(), require_idle=routes.require_no_order, has_open_order=routes.has_open_order)
+
+
+def read_packing_settings(config: Config, path: Path = TOML) -> dict[str, Any]:
+    """Return the keys of [app] that CI needs to pack a release.  Raises AgentUnavailable.
+
+    They are read from the file, because `provision` doesn't restart the API when they change.
+    """
+    import tomllib
+
+    try:
+        app = tomllib.loads(path.read_text()).get("app", {})
+    except FileNotFoundError:
+        # `provision` has not set up this machine.
+        app = config.app.model_dump(mode="json", include=set(PACKING_SETTINGS), exclude_defaults=True)
+    except (OSError, ValueError) as failure:
+        raise AgentUnavailable(f"{path} can't be read: {failure}") from None
+    return {key: value for key, value in app.items() if key in PACKING_SETTINGS}
 
 
 def _parse_count(request: Request, name: str, default: str = "") -> int:
@@ -163,20 +187,3 @@ def _has_no_news(overview: ReleasesOverview, order_id: str, known_lines: int) ->
     if order is None or order.request.id != order_id:
         return False
     return overview.progress.order_id != order_id or len(overview.progress.lines) <= known_lines
-
-
-_KEYS: Final = frozenset(("build", "migrate", "database", "frontend", "python_packages", "command", "image"))
-
-
-def read_packing_settings(config: Config, path: Path = TOML) -> dict[str, Any]:
-    """Read them from the file, because `provision` restarts no agent for them.  Raises AgentUnavailable."""
-    import tomllib
-
-    try:
-        app = tomllib.loads(path.read_text()).get("app", {})
-    except FileNotFoundError:
-        # `provision` has not set up this machine.
-        app = config.app.model_dump(mode="json", include=set(_KEYS), exclude_defaults=True)
-    except (OSError, ValueError) as failure:
-        raise AgentUnavailable(f"{path} can't be read: {failure}") from None
-    return {key: value for key, value in app.items() if key in _KEYS}

@@ -1,4 +1,4 @@
-"""The application's part of /status."""
+"""The application's section of /status, and the facts from which its findings are made."""
 
 import asyncio
 from contextlib import suppress
@@ -14,22 +14,40 @@ from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.app.workers.rules.findings import AppMachine, list_app_machines
 
 
+@dataclass(slots=True)
+class ReleasesRecordCache:
+    """A recent copy of the releases' record.  While etcd doesn't answer, the last copy is used."""
+
+    records: ReleaseRecords
+    record: ReleasesRecord | None = None
+
+    async def keep_refreshed(self) -> None:
+        while True:
+            with suppress(StoreError):
+                self.record = (await self.records.read()).value
+            await asyncio.sleep(_REFRESH_EVERY_S)
+
+    def add_to_evidence(self, evidence: CustomerEvidence) -> CustomerEvidence:
+        return replace(evidence, releases=self.record)
+
+
 def expect_workers(evidence: CustomerEvidence, app: LiveAppSettings) -> CustomerEvidence:
-    """Judge the machines by these workers, which may have changed since the agent's start."""
+    """Expect the workers of the present settings, which may have changed since the agent started."""
     return replace(evidence, expected=replace(evidence.expected, workers=app.workers, run_once=app.run_once))
 
 
 def build_app_status(evidence: CustomerEvidence) -> tuple[StatusAppMachine, ...]:
     """Describe the application on each of its machines."""
-    expected = evidence.expected.workers
-    return tuple(_describe_machine(each, expected) for each in list_app_machines(evidence))
+    expected_workers = evidence.expected.workers
+    return tuple(_describe_machine(machine, expected_workers) for machine in list_app_machines(evidence))
 
 
-def _describe_machine(machine: AppMachine, expected: tuple[str, ...]) -> StatusAppMachine:
-    report, state = machine.report, "unknown" if machine.report is None else "missing"
-    workers = {name: StatusWorker(name=name, state=state, runs_once=None) for name in expected}
-    for each in report.workers if report else ():
-        workers[each.name] = StatusWorker(name=each.name, state=each.state, runs_once=each.runs_once)
+def _describe_machine(machine: AppMachine, expected_workers: tuple[str, ...]) -> StatusAppMachine:
+    report = machine.report
+    default_state = "unknown" if report is None else "missing"
+    workers = {name: StatusWorker(name=name, state=default_state, runs_once=None) for name in expected_workers}
+    for worker in report.workers if report else ():
+        workers[worker.name] = StatusWorker(name=worker.name, state=worker.state, runs_once=worker.runs_once)
     files = report and report.files
     return StatusAppMachine(
         name=machine.name,
@@ -40,21 +58,4 @@ def _describe_machine(machine: AppMachine, expected: tuple[str, ...]) -> StatusA
     )
 
 
-_EVERY_S: Final = 5.0
-
-
-@dataclass(slots=True)
-class ReleasesRecordCache:
-    """While etcd does not answer, the last copy stays."""
-
-    records: ReleaseRecords
-    record: ReleasesRecord | None = None
-
-    async def keep_refreshed(self) -> None:
-        while True:
-            with suppress(StoreError):
-                self.record = (await self.records.read()).value
-            await asyncio.sleep(_EVERY_S)
-
-    def add_to_evidence(self, evidence: CustomerEvidence) -> CustomerEvidence:
-        return replace(evidence, releases=self.record)
+_REFRESH_EVERY_S: Final = 5.0

@@ -1,7 +1,8 @@
-"""Issues and revokes the secrets for CI.
+"""Issues and revokes the secrets for CI: `flightmode ci add` and `ci remove`.
 
-Both copy two lists to the database nodes over SSH, and then ask each node's API whether that has worked.
-The API reads the lists at each request, so nothing restarts.  A secret's key is never stored here.
+Both install two lists on the database nodes over SSH: CI's certificates, and the revoked serial numbers.  They then
+ask each node's API which certificates it admits.  The API reads the lists at each request, so nothing restarts.
+A secret's private key is printed once, and never stored.
 """
 
 import asyncio
@@ -61,7 +62,7 @@ _READ_REVOKED: Final = f"[ ! -e {REVOKED_ON_HOST} ] || cat {REVOKED_ON_HOST}"
 async def add_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: str) -> str:
     """Issue a secret, and return it once every database node admits it.
 
-    After a failure nobody has its key, so a node that has listed it admits nobody more.
+    A failure needs no cleanup: the key is discarded, so nobody can use a certificate that some nodes have listed.
     Raises RequestWrong, FileMissing, FileUnsafe, CiSecretNotInstalled.
     """
     _require_operator_directory(cluster_dir)
@@ -79,7 +80,7 @@ async def add_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: st
 
         async def admit(node: str) -> None:
             await _install_lists(cluster_dir, access, node, certificates)
-            # A public status proves nothing, and the list does not prove that TLS accepts the certificate.
+            # Both checks are needed: /status may be public, and TLS may refuse a certificate that is listed.
             answer = await ci.get(node, "/status")
             if answer.status == HTTPStatus.FORBIDDEN:
                 raise error_from_response(answer)
@@ -97,8 +98,8 @@ async def add_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: st
 async def remove_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name: str) -> None:
     """Revoke a secret, and check that every database node refuses it.  May be repeated.
 
-    A node that is down does not keep the others from refusing it.  Afterwards, the application's machines
-    drop what a build with that secret may have left for later builds.
+    If a node is down, the others still revoke it.  The application's machines then stop reusing the files of
+    earlier builds, because whoever had the secret could have planted code in them.
     Raises RequestWrong, FileMissing, FileUnsafe, CiSecretNotRevoked.
     """
     _require_operator_directory(cluster_dir)
@@ -118,27 +119,21 @@ async def remove_ci_secret(cluster_dir: ClusterDir, access: ClusterAccess, name:
             if name in await _fetch_admitted(operator, node):
                 raise StepFailed("it still admits the secret")
 
-        problems = await _collect_problems(_list_database_contacts(cluster_dir), revoke)
+        node_problems = await _collect_problems(_list_database_contacts(cluster_dir), revoke)
     config = cluster_dir.config
     machines = candidate_app_machines(config) if config.app.command else ()
-    uncleaned = await _collect_problems(machines, partial(_distrust_builds, cluster_dir, access))
-    if not problems and not uncleaned:
+    cleanup_problems = await _collect_problems(machines, partial(_distrust_builds, cluster_dir, access))
+    if not node_problems and not cleanup_problems:
         return
-    lines = [f"the secret {name} may still work at these nodes:{problems}" if problems else f"{name} is revoked."]
-    if uncleaned:
-        lines.append(f"On these machines, the next build may still use files of earlier builds:{uncleaned}")
+    if node_problems:
+        lines = [f"the secret {name} may still work at these nodes:{node_problems}"]
+    else:
+        lines = [f"{name} is revoked."]
+    if cleanup_problems:
+        lines.append(f"On these machines, the next build may still use files of earlier builds:{cleanup_problems}")
     lines.append("Repeat this command when they answer, and no deploy is running.")
     lines.append("If one is lost, replace it with `flightmode node replace` first.")
     raise CiSecretNotRevoked("\n".join(lines), hint=_format_command(cluster_dir, "ci", "remove", name))
-
-
-async def _distrust_builds(cluster_dir: ClusterDir, access: ClusterAccess, machine: str) -> None:
-    config = cluster_dir.config
-    host = build_desired_host(config, machine, load_host_bundle(config, cluster_dir.path.absolute(), machine))
-    async with access.connect_to_hosts(cluster_dir, [host]) as remotes:
-        ran = await remotes[machine].run(distrust_builds(config.app.instance))
-    if ran.status != 0:
-        raise StepFailed(ran.err.strip() or f"exit status {ran.status}")
 
 
 def is_from_earlier_authority(cluster_dir: ClusterDir, certificate: CiCertificate) -> bool:
@@ -150,7 +145,7 @@ def is_from_earlier_authority(cluster_dir: ClusterDir, certificate: CiCertificat
 
 
 def _issue_secret(cluster_dir: ClusterDir, name: str) -> tuple[CiAccess, CiCertificate]:
-    """Issue a certificate that only the API accepts.  It comes from the applications' CA, and ends with that."""
+    """Issue a certificate that only the API accepts.  The applications' CA signs it, so it ends with that CA."""
     leaf = load_or_create_apps_ca(cluster_dir.home).issue_api_client(CI_PREFIX + name)
     issued = x509.load_pem_x509_certificate(leaf.certificate)
     secret = CiAccess(
@@ -167,20 +162,29 @@ def _issue_secret(cluster_dir: ClusterDir, name: str) -> tuple[CiAccess, CiCerti
 async def _install_lists(
     cluster_dir: ClusterDir, access: ClusterAccess, node: str, certificates: Mapping[str, CiCertificate]
 ) -> None:
-    """Install the lists of CI's and of the revoked certificates, unless the node would forget a revocation."""
+    """Install CI's certificates and the revoked serial numbers.  Refuses if that would undo a revocation."""
     bundle = load_host_bundle(cluster_dir.config, cluster_dir.path.absolute(), node)
     files = {**bundle.files, f"secrets/{CI_CERTIFICATES}": render_ci_certificates(certificates)}
     host = build_desired_host(cluster_dir.config, node, replace(bundle, files=files))
     async with access.connect_to_hosts(cluster_dir, [host]) as remotes:
         remote = remotes[node]
-        revoked = await remote.run(_READ_REVOKED)
-        if revoked.status != 0:
-            raise StepFailed(f"its revoked certificates can't be read: {revoked.err.strip()}")
-        refuse_missed_revocation(host, revoked.out.encode())
-        rename = await upload_drafts([file for file in host.files if file.path in _LISTS_ON_HOST], remote)
-        renamed = await remote.run(rename)
-        if renamed.status != 0:
-            raise StepFailed(f"the lists of certificates can't be installed: {renamed.err.strip()}")
+        revoked_on_node = await remote.run(_READ_REVOKED)
+        if revoked_on_node.status != 0:
+            raise StepFailed(f"its revoked certificates can't be read: {revoked_on_node.err.strip()}")
+        refuse_missed_revocation(host, revoked_on_node.out.encode())
+        rename_command = await upload_drafts([file for file in host.files if file.path in _LISTS_ON_HOST], remote)
+        rename_result = await remote.run(rename_command)
+        if rename_result.status != 0:
+            raise StepFailed(f"the lists of certificates can't be installed: {rename_result.err.strip()}")
+
+
+async def _distrust_builds(cluster_dir: ClusterDir, access: ClusterAccess, machine: str) -> None:
+    config = cluster_dir.config
+    host = build_desired_host(config, machine, load_host_bundle(config, cluster_dir.path.absolute(), machine))
+    async with access.connect_to_hosts(cluster_dir, [host]) as remotes:
+        result = await remotes[machine].run(distrust_builds(config.app.instance))
+    if result.status != 0:
+        raise StepFailed(result.err.strip() or f"exit status {result.status}")
 
 
 async def _fetch_admitted(operator: ClusterClient, node: str) -> dict[str, str]:
@@ -194,11 +198,11 @@ async def _fetch_admitted(operator: ClusterClient, node: str) -> dict[str, str]:
 async def _collect_problems(machines: Iterable[str], work: Callable[[str], Awaitable[None]]) -> str:
     """Work on all these machines at once, and return an indented line for each that has failed."""
 
-    async def attempt(node: str) -> str:
+    async def attempt(machine: str) -> str:
         try:
-            await work(node)
+            await work(machine)
         except FlightmodeError as failure:
-            return f"\n  {node}: {failure.message.removeprefix(f'{node}: ')}"
+            return f"\n  {machine}: {failure.message.removeprefix(f'{machine}: ')}"
         return ""
 
     return "".join(await asyncio.gather(*map(attempt, machines)))

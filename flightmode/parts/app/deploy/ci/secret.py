@@ -27,7 +27,7 @@ _ADDED_BY_PASTING: Final = re.compile(r"""\\[rn]|[\s\\"'`\u2018\u2019\u201c\u201
 
 @dataclass(frozen=True, slots=True)
 class CiAccess:
-    """What a secret for CI holds."""
+    """The content of a secret for CI."""
 
     cluster: str
     name: str
@@ -46,9 +46,9 @@ class CiAccess:
     def build_tls_context(self) -> ssl.SSLContext:
         """Build a TLS context that presents the certificate.  Raises CiSecretInvalid.
 
-        It accepts only a database node's API, whose answer names a command that runs here.
+        It trusts only the API of a database node, because CI runs the front end's build command that the API names.
         """
-        # Imported here: it takes a while to load, and the operator's `status` does without.
+        # Imported here: it is slow to load, and `flightmode status` doesn't need it without a secret.
         from flightmode.pki.verify_node_api import require_node_api
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -1,4 +1,4 @@
-"""Runs one command of the user's in the application's current release: `flightmode run`."""
+"""`flightmode run`: chooses a machine, runs the user's command there, and returns its exit status."""
 
 import asyncio
 import os
@@ -50,12 +50,13 @@ async def connect_shell(cluster_dir: ClusterDir, name: str) -> InteractiveHost:
 async def run_command(
     cluster_dir: ClusterDir, words: Sequence[str], named: str | None, report: Report, connect: Connect = connect_shell
 ) -> int:
-    """Run the command at most once, and return its exit status.
+    """Run the command at most once, on the machine `named` or else on the best one, and return its exit status.
 
     Raises CommandCutOff if it may have run.  After any other error it has not.
     """
     names = _list_machines(cluster_dir, named)
-    shells, failures = dict[str, InteractiveHost](), dict[str, FlightmodeError]()
+    shells: dict[str, InteractiveHost] = {}
+    failures: dict[str, FlightmodeError] = {}
     async with AsyncExitStack() as stack:
 
         async def inspect(name: str) -> OneOffCandidate | None:
@@ -63,26 +64,30 @@ async def run_command(
                 shells[name] = await connect(cluster_dir, name)
                 stack.push_async_callback(shells[name].close)
                 async with asyncio.timeout(_ANSWER_S):
-                    return await _inspect_machine(cluster_dir, name, shells[name], report, is_alone=not names[1:])
+                    return await _inspect_machine(cluster_dir, name, shells[name], report, is_alone=len(names) == 1)
             except FlightmodeError as failure:
                 failures[name] = failure
             except TimeoutError:
                 failures[name] = HostUnreachable(f"{name} gave no answer in {_ANSWER_S:.0f} s")
             return None
 
-        found = [each for each in (await run_on_each(names, inspect)).values() if each is not None]
-        if not found and len(names) == 1:
+        answers = await run_on_each(names, inspect)
+        candidates = [candidate for candidate in answers.values() if candidate is not None]
+        if not candidates and len(names) == 1:
             raise failures[names[0]]
-        deploy = f"flightmode deploy{' --staging' if cluster_dir.config.app.instance == STAGING else ''}"
-        machine, release = _choose_and_report_machine(found, failures, report, deploy, is_named=named is not None)
+        instance = cluster_dir.config.app.instance
+        deploy_command = "flightmode deploy --staging" if instance == STAGING else "flightmode deploy"
+        machine, release = _choose_and_report_machine(
+            candidates, failures, report, deploy_command, is_named=named is not None
+        )
         if has_terminal():
             report(f"running on {machine.name}, in release {release}")
-        run = OneOffRun(cluster_dir.config.app.instance, release, secrets.token_hex(6), release == machine.current)
+        run = OneOffRun(instance, release, secrets.token_hex(6), is_current=release == machine.current)
         return await _run_on_machine(cluster_dir, machine.name, shells[machine.name], run, words)
 
 
 def _list_machines(cluster_dir: ClusterDir, named: str | None) -> Sequence[str]:
-    """Return the machines to choose from.  A machine has no key for the others."""
+    """Return the machines to choose from.  On a machine that is only itself, because it has no SSH key for others."""
     names = app_machines(cluster_dir.config)
     if not names:
         raise RequestWrong(f"{cluster_dir.path} has no [app]", hint="flightmode deploy --help")
@@ -91,56 +96,57 @@ def _list_machines(cluster_dir: ClusterDir, named: str | None) -> Sequence[str]:
         raise RequestWrong(text, hint="flightmode run --help")
     if not cluster_dir.is_installed:
         return names if named is None else [named]
-    mine = cluster_dir.find_own_machine()
-    if (
-        named not in (None, mine)
-        or mine not in (None, *names)
-        or not os.path.exists(cluster_dir.config.app.instance.run_script)
-    ):
-        there = named or " or ".join(names)
-        text = f"this machine can't run it: type the command on your own computer, or on {there}"
+    own_machine = cluster_dir.find_own_machine()
+    has_app = own_machine in (None, *names) and os.path.exists(cluster_dir.config.app.instance.run_script)
+    if named not in (None, own_machine) or not has_app:
+        alternatives = named or " or ".join(names)
+        text = f"this machine can't run it: type the command on your own computer, or on {alternatives}"
         raise RequestWrong(text, hint="flightmode run --help")
-    return [mine or "this machine"]
+    return [own_machine or "this machine"]
 
 
 async def _inspect_machine(
     cluster_dir: ClusterDir, name: str, shell: InteractiveHost, report: Report, *, is_alone: bool
 ) -> OneOffCandidate:
-    one = DeployMachines(cluster_dir.config, {name: SshLink(cluster_dir.config, shell)}, report)
-    await one.read_state()
-    has_proxy = is_healthy = True
-    if not is_alone:
-        units = [cluster_dir.config.app.instance.web_unit]
-        web = check_health(cluster_dir.config, within_s=0, is_steady=False, units=units)
-        checks = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(web))
-        has_proxy, is_healthy = (each.status == 0 for each in checks)
-    return OneOffCandidate(one.seen[name], one.record, has_proxy, is_healthy)
+    machines = DeployMachines(cluster_dir.config, {name: SshLink(cluster_dir.config, shell)}, report)
+    await machines.read_state()
+    if is_alone:
+        # The checks below only rank the machines.
+        return OneOffCandidate(machines.seen[name], machines.record, has_proxy=True, is_healthy=True)
+    units = [cluster_dir.config.app.instance.web_unit]
+    health_check = check_health(cluster_dir.config, within_s=0, is_steady=False, units=units)
+    proxy, health = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(health_check))
+    return OneOffCandidate(
+        machines.seen[name], machines.record, has_proxy=proxy.status == 0, is_healthy=health.status == 0
+    )
 
 
 def _choose_and_report_machine(
-    found: Sequence[OneOffCandidate],
+    candidates: Sequence[OneOffCandidate],
     failures: Mapping[str, FlightmodeError],
     report: Report,
-    deploy: str,
+    deploy_command: str,
     *,
     is_named: bool,
 ) -> tuple[DeployMachineState, str]:
     """Choose the machine and the release, and report what is unusual.  Raises NoMachineToRunOn."""
-    record, chosen = find_newest_record(found), choose_machine(found)
-    if chosen is None and is_named and found[0].machine.current:
-        chosen = found[0].machine
-    problems = [each.message for each in failures.values()]
+    record = find_newest_record(candidates)
+    chosen = choose_machine(candidates)
+    if chosen is None and is_named and candidates[0].machine.current:
+        chosen = candidates[0].machine
+    problems = [failure.message for failure in failures.values()]
     if chosen is None:
-        has = (f"{each.machine.name} has {each.machine.current or 'no release'}" for each in found)
+        machines = [candidate.machine for candidate in candidates]
+        releases = [f"{machine.name} has {machine.current or 'no release'}" for machine in machines]
         wanted = f"the release {record.good}" if record.good else "a built release"
-        text = "\n".join((f"no machine that answers has {wanted}:", *has, *problems))
+        text = "\n".join((f"no machine that answers has {wanted}:", *releases, *problems))
         if not record.good and not problems:
             text += "\nDeploy first. Once the build has succeeded, `run` works even if the rest of the deploy fails."
-        raise NoMachineToRunOn(text, hint=next((e.hint_text for e in failures.values()), deploy))
+        raise NoMachineToRunOn(text, hint=next((failure.hint_text for failure in failures.values()), deploy_command))
     for problem in problems:
         report(Caution(f"{problem}. The command runs on {chosen.name}."))
-    # From its own copy, so that no other machine chooses the code that it runs.
-    failed_first = next(candidate.record.failed_first for candidate in found if candidate.machine is chosen)
+    # Use the machine's own copy of the record, so that no other machine can choose the code that it runs.
+    failed_first = next(candidate.record.failed_first for candidate in candidates if candidate.machine is chosen)
     release = failed_first if failed_first in chosen.built else chosen.current
     if release != record.good:
         report(Caution(f"The command runs on {chosen.name} in release {release}, whose deploy has not succeeded."))
@@ -152,21 +158,21 @@ async def _run_on_machine(
 ) -> int:
     async with shell.open_command_streams(scripts.hold_lease(run)) as lease:
         lease.write(scripts.encode_command(run, [*map(os.fsencode, words)]))
-        said = await _read_until(lease, scripts.READY)
-        if said[-1:] != [scripts.READY]:
-            why = b"".join(said).decode(errors="replace").strip() or "it gave no answer"
-            raise CommandNotStarted(f"{name} did not start the command: {why}")
+        lines = await _read_until(lease, scripts.READY)
+        if lines[-1:] != [scripts.READY]:
+            cause = b"".join(lines).decode(errors="replace").strip() or "it gave no answer"
+            raise CommandNotStarted(f"{name} did not start the command: {cause}")
         renewal = start_reported_task(_keep_renewing_lease(lease))
         try:
-            start = scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
-            await shell.run_attached(start, lambda: lease.write(scripts.INTERRUPT))
+            start_command = scripts.start_command(cluster_dir.config, run, has_terminal=has_terminal())
+            await shell.run_attached(start_command, lambda: lease.write(scripts.INTERRUPT))
         except HostUnreachable as failure:
             raise _build_cut_off_error(failure.message) from None
         finally:
             renewal.cancel()
         lease.write(scripts.REPORT)
-        said = await _read_until(lease, scripts.OUTCOME.encode())
-    outcome = b"".join(said[-1:]).decode(errors="replace").strip()
+        lines = await _read_until(lease, scripts.OUTCOME.encode())
+    outcome = b"".join(lines[-1:]).decode(errors="replace").strip()
     if outcome == scripts.OUTCOME:
         hint = f"sudo journalctl --unit={run.unit}"
         if not cluster_dir.is_installed:
@@ -179,14 +185,14 @@ async def _run_on_machine(
     return int(status)
 
 
-async def _read_until(lease: CommandStreams, start: bytes) -> list[bytes]:
-    """Return the lines up to one with this start.  It is missing if the lease is lost."""
+async def _read_until(lease: CommandStreams, prefix: bytes) -> list[bytes]:
+    """Return the lease's output up to the first line with this prefix, or all of it if the lease is lost."""
     lines = list[bytes]()
     with suppress(HostUnreachable, TimeoutError):
         async with asyncio.timeout(_ANSWER_S):
             while line := await lease.read_line():
                 lines.append(line)
-                if line.startswith(start):
+                if line.startswith(prefix):
                     break
     return lines
 

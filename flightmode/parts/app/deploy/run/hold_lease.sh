@@ -1,4 +1,4 @@
-## For bash.  Stores the command of `flightmode run`, and follows orders until they stop coming.
+## For bash.  Stores the command of `flightmode run`, and follows instructions until they stop coming.
 set -e
 if ! @is_kept:raw@; then
     echo "a deploy has just changed the release"

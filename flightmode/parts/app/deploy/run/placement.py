@@ -9,7 +9,7 @@ from flightmode.parts.app.machines.state import DeployMachineState
 
 @dataclass(frozen=True, slots=True)
 class OneOffCandidate:
-    """A machine that has answered."""
+    """The state of a machine that has answered."""
 
     machine: DeployMachineState
     record: DeployRecord
@@ -19,29 +19,32 @@ class OneOffCandidate:
 
 
 def find_newest_record(candidates: Sequence[OneOffCandidate]) -> DeployRecord:
-    """Return the record that counts."""
-    return max((each.record for each in candidates), key=lambda each: each.serial, default=DeployRecord())
+    """Return the newest of the machines' copies of the record."""
+    records = (candidate.record for candidate in candidates)
+    return max(records, key=lambda record: record.serial, default=DeployRecord())
 
 
 def choose_machine(candidates: Sequence[OneOffCandidate]) -> DeployMachineState | None:
-    """Return the best machine with the good release, or None.
+    """Return the best machine for the command, or None if none has a suitable release.
 
-    If a deploy has switched them all, its release will do where it has passed the check.  A web
-    server that is down only counts against a machine, because the command may be its repair.  For
-    the same reason, a built release will do until a first deploy has succeeded.
+    The command may be the repair of a broken application.  So a machine whose web server is down
+    is only ranked lower, and until a first deploy has succeeded, a built release is enough.
     """
     record = find_newest_record(candidates)
-    deployed = [each for each in candidates if each.machine.current]
-    fit = [each for each in deployed if each.machine.current == record.good] or [
-        each for each in deployed if each.machine.current == record.target and each.machine.has_passed
-    ]
-    fit = fit or [
-        each
-        for each in candidates
-        if each.record.attempt == record.attempt and record.failed_first in each.machine.built
-    ]
 
-    def rank(each: OneOffCandidate) -> tuple[bool, ...]:
-        return each.has_proxy, each.is_healthy, each.machine.name not in record.drained
+    def runs_good_release(candidate: OneOffCandidate) -> bool:
+        return bool(record.good) and candidate.machine.current == record.good
 
-    return max(fit, key=rank).machine if fit else None
+    def runs_healthy_target(candidate: OneOffCandidate) -> bool:
+        return bool(record.target) and candidate.machine.current == record.target and candidate.machine.has_passed
+
+    def has_built_first_release(candidate: OneOffCandidate) -> bool:
+        return candidate.record.attempt == record.attempt and record.failed_first in candidate.machine.built
+
+    def rank(candidate: OneOffCandidate) -> tuple[bool, ...]:
+        return candidate.has_proxy, candidate.is_healthy, candidate.machine.name not in record.drained
+
+    for is_suitable in (runs_good_release, runs_healthy_target, has_built_first_release):
+        if suitable := list(filter(is_suitable, candidates)):
+            return max(suitable, key=rank).machine
+    return None

@@ -1,11 +1,11 @@
 """The shell commands of `flightmode run`.  Pure.
 
-Two transient units take part.  The *lease* lives as long as we write to its standard input.  The
-*command* is bound to it, so systemd stops the command when our connection ends or falls silent.
+It starts two transient systemd units.  The *lease* runs as long as we keep writing to its standard input.  The
+*command* is bound to the lease, so systemd stops it when our connection is closed or stalls.
 
-The command's words and its exit status pass through files in the lease's directory.  As arguments,
-systemd would expand the words, and sudo would log them.  And the status of `systemd-run` mixes the
-command's with its own: it is 0 after SIGTERM.
+The command's arguments and its exit status pass through files in the lease's directory.  On a command line,
+systemd would expand the arguments, and sudo would log them.  And the exit status of `systemd-run` isn't always
+the command's: it is 0 after SIGTERM.
 """
 
 import base64
@@ -39,7 +39,7 @@ class OneOffRun:
     instance: AppInstance
     release: str
     token: str
-    """Tells it from the other runs."""
+    """A random text, which makes the names of its units unique."""
     is_current: bool = True
     """False for the release of a first deploy that has not succeeded."""
 
@@ -61,10 +61,10 @@ class OneOffRun:
 
 
 def hold_lease(run: OneOffRun) -> str:
-    """Start the lease.  Its first line of input is `encode_command`, and the others are orders.
+    """Start the lease.  Its input is the line of `encode_command`, and then RENEW, INTERRUPT or REPORT.
 
-    A deploy keeps each release that a process names, as this one does.  The release is still the
-    current one after that, or the record still names it.  So no deploy has begun to delete it.
+    A deploy doesn't delete a release that a running process names, as the lease does.  So the lease first checks that
+    the release is still current, or still in the record.  If it is, no deploy has begun to delete it.
     """
     is_kept = sh(t'[ "$(readlink {run.instance.current_link})" = {run.release_dir} ]')
     if not run.is_current:
@@ -87,12 +87,12 @@ def hold_lease(run: OneOffRun) -> str:
 
 
 def encode_command(run: OneOffRun, words: list[bytes]) -> bytes:
-    """Return the line that gives the lease the script for these words.
+    """Return the lease's first line of input: a script, in Base64, that runs this command.
 
-    The script outlives Ctrl-C, and hides bash's remark on a killed command.  If systemd stops it,
-    it writes no status: a command may exit with 0 then, although its work is not done.
+    The script survives Ctrl-C, and hides bash's message about a killed command.  If systemd stops it, it writes
+    no status, because a command may then exit with 0 although its work is not done.
     """
-    command = b" ".join(b"'" + each.replace(b"'", b"'\\''") + b"'" for each in words)
+    command = b" ".join(b"'" + word.replace(b"'", b"'\\''") + b"'" for word in words)
     script = b"""trap : INT QUIT
 trap exit TERM HUP
 echo %(started)s > %(status)s || exit
@@ -104,15 +104,15 @@ echo $? > %(status)s
 
 def start_command(config: Config, run: OneOffRun, *, has_terminal: bool) -> str:
     """Run the command in the application's sandbox, with our standard input and output."""
-    lines = [each.strip() for each in render_sandbox(config).splitlines()]
-    lines = [each for each in lines if each and not each.startswith("#")]
-    lines += [f"BindsTo={run.lease}.service", f"After={run.lease}.service", "IgnoreSIGPIPE=no"]
+    sandbox_lines = [line.strip() for line in render_sandbox(config).splitlines()]
+    settings = [line for line in sandbox_lines if line and not line.startswith("#")]
+    settings += [f"BindsTo={run.lease}.service", f"After={run.lease}.service", "IgnoreSIGPIPE=no"]
     # The staging site's sandbox has an empty /run.
-    lines += [f"BindReadOnlyPaths={run.directory}/command", f"BindPaths={run.directory}/status"]
-    lines += render_disk_tmp(run.instance, run.token, is_unique=True).splitlines()
-    lines += [f"TimeoutStopSec={ceil(config.app.stop_s)}"]
+    settings += [f"BindReadOnlyPaths={run.directory}/command", f"BindPaths={run.directory}/status"]
+    settings += render_disk_tmp(run.instance, run.token, is_unique=True).splitlines()
+    settings += [f"TimeoutStopSec={ceil(config.app.stop_s)}"]
     words = _systemd_run_args(run.unit, "the command of", "--pty" if has_terminal else "--pipe")
-    words += [f"--property={each}" for each in lines]
+    words += [f"--property={setting}" for setting in settings]
     start = join_with_release(run.instance, run.release, words, f". {run.directory}/command")
     # Only the owner of a pipe can open it by a name such as /dev/stdout.
     return f"""for number in 0 1 2; do
@@ -123,6 +123,6 @@ done
 SYSTEMD_ADJUST_TERMINAL_TITLE=0 exec {start}"""
 
 
-def _systemd_run_args(unit: str, what: str, streams: str) -> list[str]:
-    names = [f"--unit={unit}", f"--description=Flightmode: {what} `flightmode run`"]
-    return ["systemd-run", "--quiet", "--collect", "--wait", streams, *names]
+def _systemd_run_args(unit: str, description: str, streams_option: str) -> list[str]:
+    naming_options = [f"--unit={unit}", f"--description=Flightmode: {description} `flightmode run`"]
+    return ["systemd-run", "--quiet", "--collect", "--wait", streams_option, *naming_options]

@@ -1,6 +1,6 @@
 """Keeps the uploaded archives on a database node, until the machines have them.
 
-An upload grows in `DIGEST.part`, and gets the name `DIGEST` only when its bytes have that SHA-256.
+An upload is appended to `DIGEST.part`, which is renamed to `DIGEST` only when its content has that SHA-256.
 """
 
 import hashlib
@@ -17,17 +17,17 @@ from flightmode.model.postgres.old_data import DISK_ALARM_FREE
 from flightmode.process import durable_write
 
 KEPT_S: Final = 3600.0
-_ALL_BYTES: Final = 4 * 10**9
+_MAX_TOTAL_BYTES: Final = 4 * 10**9
 
 
 @dataclass(frozen=True, slots=True)
 class UploadedArchives:
-    """Every method blocks.  Only one may write at a time."""
+    """One node's directory of uploads.  The methods block, and the caller must not upload concurrently."""
 
     directory: Path
 
     def append_chunk(self, digest: str, offset: int, size: int, chunk: bytes) -> int:
-        """Add the chunk if it is the next one, and return where to continue.  Raises RequestWrong, UploadRefused."""
+        """Append the chunk if it is the next one, and return the next offset.  Raises RequestWrong, UploadRefused."""
         if not 0 < size <= LARGEST_ARCHIVE_BYTES:
             raise RequestWrong("size: a release's archive must have between 1 byte and 200 MB")
         if offset + len(chunk) > size:
@@ -42,12 +42,12 @@ class UploadedArchives:
         if complete.exists():
             if complete.stat().st_size != size:
                 raise RequestWrong("size: the archive with this digest has another one")
-            # Its hour begins again.
+            # Keep it for another `KEPT_S`.
             os.utime(complete, follow_symlinks=False)
             return size
         durable_write.make_directory(self.directory, 0o700)
         partial = self.directory / f"{digest}.part"
-        # PostgreSQL's user can put a link here, and must not get at the node's secrets.
+        # O_NOFOLLOW: PostgreSQL's user could put a symbolic link to one of the node's secrets here.
         with os.fdopen(os.open(partial, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "r+b") as file:
             received = file.seek(0, os.SEEK_END)
             if received == offset:
@@ -69,11 +69,11 @@ class UploadedArchives:
         reserve_bytes = min(disk.total * DISK_ALARM_FREE, LARGEST_DISK_RESERVE_BYTES)
         if disk.free - missing_bytes < reserve_bytes:
             raise UploadRefused(f"only {disk.free // 10**6} MB of this node's disk are free: the database needs them")
-        if sum(status.st_size for status in self._stat_files().values()) + missing_bytes > _ALL_BYTES:
+        if sum(status.st_size for status in self._stat_files().values()) + missing_bytes > _MAX_TOTAL_BYTES:
             raise UploadRefused("this node already keeps several gigabytes of uploads. It deletes each after an hour")
 
     def delete_unused(self, needed_digest: str, wall_s: float) -> None:
-        """Delete what nobody has uploaded for an hour, except the open order's archive.  Raises OSError."""
+        """Delete the files that are older than `KEPT_S`, except the open order's archive.  Raises OSError."""
         for path, status in self._stat_files().items():
             if path.name != needed_digest and wall_s - status.st_mtime > KEPT_S:
                 path.unlink(missing_ok=True)

@@ -1,7 +1,7 @@
 """Reads and writes the record of the releases, and an order's progress.
 
-Both can hold the owner's commands and the application's output.  So each is stored twice in one value: without
-those for the witness, and in full in a field that `SignedStore` encrypts.
+Both can contain the owner's commands and the application's output, which the witness must not read.  So each value
+has a redacted copy in plain text, and the full copy in a field that `SignedStore` encrypts.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ _WATCH_AGAIN_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ReleaseRecords:
-    """The releases' part of the store.  Every method raises StoreError."""
+    """The releases' keys in etcd.  The methods raise StoreError."""
 
     store: Store
     cluster: str
@@ -41,16 +41,16 @@ class ReleaseRecords:
         return StoredRecord(key, _load(ReleasesRecord, entry.value), entry.mod_revision)
 
     async def update(self, change: Callable[[ReleasesRecord], ReleasesRecord]) -> StoredRecord[ReleasesRecord]:
-        """Change the record.  `change` always gets the record that it replaces, and may raise to refuse."""
+        """Change the record, and retry after a concurrent write.  `change` may raise an error to refuse."""
         for _ in range(_TRIES):
             before = await self.read()
             after = change(before.value)
             if after == before.value:
                 return before
             unchanged = Compare(before.key, before.revision)
-            done = await self.store.commit((unchanged,), (Put(before.key, _dump_record(after)),))
-            if done.succeeded:
-                return StoredRecord(before.key, after, done.revision)
+            result = await self.store.commit((unchanged,), (Put(before.key, _dump_record(after)),))
+            if result.succeeded:
+                return StoredRecord(before.key, after, result.revision)
         raise StoreUnknown("others keep changing the record of the releases")
 
     async def replace(
@@ -60,7 +60,7 @@ class ReleaseRecords:
         audit_entry: AuditEntry | None = None,
         conditions: tuple[Compare, ...] = (),
     ) -> bool:
-        """Store the record and extend the audit log in one transaction.  False: something has changed meanwhile."""
+        """Store the record and the audit entry in one transaction.  Returns False after a concurrent write."""
         compares = [Compare(before.key, before.revision), *conditions]
         puts = [Put(before.key, _dump_record(after))]
         if audit_entry is not None:
@@ -70,6 +70,7 @@ class ReleaseRecords:
         return (await self.store.commit(tuple(compares), tuple(puts))).succeeded
 
     async def read_progress(self) -> OrderProgress:
+        """Return the progress of the latest order.  It is empty if it is missing or unreadable."""
         key = keys.releases_progress(self.cluster)
         entry = (await self.store.read(key)).entries.get(key)
         try:
@@ -85,17 +86,17 @@ class ReleaseRecords:
     def watch_changes(self) -> Iterator[asyncio.Event]:
         """Yield an event that is set whenever one of these records may have changed.  It raises nothing."""
         changed = asyncio.Event()
-        watching = start_reported_task(self._set_at_each_change(changed))
+        watcher = start_reported_task(self._set_at_each_change(changed))
         try:
             yield changed
         finally:
-            watching.cancel()
+            watcher.cancel()
 
     async def _set_at_each_change(self, changed: asyncio.Event) -> None:
         while True:
             with suppress(StoreError):
                 revision = (await self.store.read(keys.releases_heartbeat(self.cluster))).revision
-                # The caller may have read before this revision.
+                # The caller may have missed a change before the watch began.
                 changed.set()
                 async for _ in self.store.watch(keys.releases_prefix(self.cluster), revision + 1):
                     changed.set()

@@ -18,7 +18,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import News
 from flightmode.parts.app.deploy.rules import next_step
 from flightmode.parts.app.deploy.rules.next_step import DeployStepKind
-from flightmode.parts.app.deploy.run import command as one_off
+from flightmode.parts.app.deploy.run import command as run_module
 from flightmode.parts.app.deploy.run import scripts
 from flightmode.parts.app.deploy.run.command import run_command
 from flightmode.parts.app.deploy.run.placement import OneOffCandidate, choose_machine
@@ -90,7 +90,8 @@ class TwoShells:
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (home / "flightmode.toml").write_text(TOML)
-        self.cluster_dir, self.told = load_cluster_dir(home / "flightmode.toml"), list[News]()
+        self.cluster_dir = load_cluster_dir(home / "flightmode.toml")
+        self.news = list[News]()
         self.ams = ScratchShell(home / "ams", "a", DeployRecord(1, ("a",)))
         self.fra = ScratchShell(home / "fra", "b", DeployRecord(2, ("a", "b")))
         self.up = {"ams": self.ams, "fra": self.fra}
@@ -104,7 +105,7 @@ class TwoShells:
                 raise HostUnreachable(f"{name} is off")
             return self.up[name]
 
-        return await run_command(self.cluster_dir, words, machine, self.told.append, connect)
+        return await run_command(self.cluster_dir, words, machine, self.news.append, connect)
 
 
 @pytest.fixture
@@ -116,8 +117,8 @@ async def test_words_stay_words_and_the_streams_stay_apart(two: TwoShells, capfd
     words = ["$HOME", "%n", "a 'b' \"c\"", "", "*", "x\ny", "\\", "`id`", os.fsdecode(b"\xff")]
     script = 'printf "%s\\0" "$@"; basename "$PWD" >&2; exit 69'
     assert await two.run("sh", "-c", script, "sh", *words) == 69
-    said = capfdbinary.readouterr()
-    assert (said.out, said.err) == (b"".join(os.fsencode(each) + b"\0" for each in words), b"b\n")
+    output = capfdbinary.readouterr()
+    assert (output.out, output.err) == (b"".join(os.fsencode(word) + b"\0" for word in words), b"b\n")
     asked = (two.fra.scratch.home / "asked").read_text()
     for line in render_sandbox(two.cluster_dir.config).splitlines():
         assert two.fra.scratch.moved(f"--property={line}\n") in asked
@@ -136,7 +137,7 @@ async def test_a_killed_or_missing_program_has_the_status_that_a_shell_gives(
 async def test_the_lease_is_renewed_for_as_long_as_the_command_runs(
     two: TwoShells, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(one_off, "_RENEW_S", 0.01)
+    monkeypatch.setattr(run_module, "_RENEW_S", 0.01)
     script = f"until [ -e {tmp_path}/done ]; do sleep 0.01; done"
     running, renewal = asyncio.create_task(two.run("sh", "-c", script)), call(scripts.RENEW)
     try:
@@ -174,7 +175,7 @@ async def test_a_release_that_a_deploy_may_be_deleting_is_not_entered(two: TwoSh
 async def test_a_machine_that_is_off_is_named(two: TwoShells) -> None:
     del two.up["ams"]
     assert await two.run("true") == 0
-    assert "ams is off" in str(two.told)
+    assert "ams is off" in str(two.news)
     del two.up["fra"]
     with pytest.raises(NoMachineToRunOn, match="fra is off"):
         await two.run("true")
@@ -204,7 +205,7 @@ async def test_after_a_failed_first_deploy_its_release_is_used(
     fail_first_deploy(two, "b", step)
     assert await two.run("pwd", machine=machine) == 0
     assert capfdbinary.readouterr().out.endswith(b"/fra/app/releases/b\n")
-    assert "in release b, whose deploy has not succeeded" in str(two.told)
+    assert "in release b, whose deploy has not succeeded" in str(two.news)
 
 
 async def test_after_a_failed_first_build_the_user_is_told_to_deploy(two: TwoShells) -> None:
@@ -255,9 +256,9 @@ def test_the_best_machine_with_the_good_release_is_chosen() -> None:
 def test_our_own_failures_have_one_status(
     two: TwoShells, capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
 ) -> None:
-    ran = flightmode(capsys, "run", "--config", two.cluster_dir.path, *words)
-    assert (ran.status, ran.out) == (125, "")
-    assert not ran.err.startswith("{")
+    result = flightmode(capsys, "run", "--config", two.cluster_dir.path, *words)
+    assert (result.status, result.out) == (125, "")
+    assert not result.err.startswith("{")
 
 
 def test_the_command_s_status_2_is_no_usage_error(
@@ -293,8 +294,8 @@ def test_staging_is_never_production(
 def test_one_machine_s_record_does_not_choose_the_release_on_another() -> None:
     forged = DeployRecord(10**15, target="b", attempt="a.1")
     fra = DeployMachineState("fra", "b", has_passed=True, built=frozenset("ab"))
-    found = [
+    candidates = [
         OneOffCandidate(DeployMachineState("ams"), forged, has_proxy=True, is_healthy=True),
         OneOffCandidate(fra, DeployRecord(2, ("a", "b")), has_proxy=True, is_healthy=True),
     ]
-    assert one_off._choose_and_report_machine(found, {}, print, "", is_named=False) == (fra, "b")
+    assert run_module._choose_and_report_machine(candidates, {}, print, "", is_named=False) == (fra, "b")
