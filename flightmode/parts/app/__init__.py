@@ -1,19 +1,28 @@
-"""The user's application: its build, deploys, workers and staging site.
+"""The user's application: from a commit to running processes, on two or more machines.
 
-- `operations/__init__.py` explains a deploy, including the rollback after a failed health check, and
-  `operations/rollout.py` has its steps.  `deploy` submits a signed order, for which a steward starts
-  `operations/conductor.py`.  The same steps run over SSH for the staging site, for `provision`, and for a rollback
-  without the nodes.
-- `project/` reads the files of one commit without running them, and plans the build.  `project/detect/` drafts `[app]`
-  for `init`.  `images/` builds, fetches and enters OCI images.
-- `release_probe/` loads a built release on its machine and prints facts, which `rules/release_findings.py` judges.
-- `deploy --staging` uses derived settings (`config/derived/derive_staging_config.py`), whose `AppInstance` names other
-  directories and units.
-- `run` binds its command to a lease that only its SSH connection renews (`operations/one_off_scripts.py`).
-- Each machine's proxy reports its release and its workers (`daemon/proxy_process/app_worker_monitor.py`), and
-  `rules/worker_crashes.py` decides which worker is in a crash loop.
-- `workers/replace_workers.py` restarts and pauses workers without killing a task.
-- A worker that must run on only one machine holds a lease, which is a row in PostgreSQL (`rules/worker_lease.py`).
-  The proxy renews it and writes the deadline to a file, and a script in the worker's unit enforces that deadline
-  (`provision/worker_exit_lease_script.py`).
+The five subjects, each with its own guide.  One imports only those below it, which import-linter checks.
+  deploy/     changes the release on all machines without downtime, and rolls a bad one back
+  release/    packs a commit or an image, builds it on each machine, and checks it before it starts
+  workers/    restarts background workers without killing a task, and notices those that crash or stall
+  machines/   sends *steps* (typed shell commands) to a machine, and renders its systemd units and sandbox
+  project/    reads the files of a commit without running them: the plan of its build, and the draft for `init`
+The table [app] of flightmode.toml turns them all on, and `hooks/` adds them to the core.
+
+From a commit to a running process
+  1. `flightmode deploy` (cli/commands/deploy.py) calls `pack_release` in release/source/pack.py.  It makes one
+     archive of the commit's files and the plan of their build.  release/image/pack.py does so for an image.
+  2. `OwnerOrders.deploy_commit` (deploy/orders/ordered_deploy.py) uploads the archive to the database nodes, and
+     submits an *order*: a signed request, stored in etcd.  The command only watches from here on.
+  3. A node's steward starts the *conductor* (deploy/orders/conductor.py), the process that carries the order out.
+     It locks the machines, and calls `ReleaseChange.deploy`, which calls `DeployRollout.roll_out`.
+  4. `roll_out` (deploy/rollout.py) is the deploy itself.  It has a `ReleaseBuilder` (release/builder.py) build the
+     archive into a read-only directory on each machine, runs the migration, and switches one machine after another.
+  5. The step `Switch` (deploy/steps.py) points the link `current` to that directory, and restarts the units.
+  6. systemd starts each unit (machines/provision/units.py) through machines/provision/run_in_release.sh, which
+     enters `current` and executes `app.command`, or a worker's command.
+
+Related code outside this package
+  config/app.py, model/app/    the settings, the paths on a machine and the stored records
+  daemon/release_conductor.py  the conductor's process, and release_runner.py the one that runs its steps as root
+  parts/entry/                 drains a machine, and counts the errors that customers get
 """

@@ -36,7 +36,7 @@ from flightmode.shell_template import sh
 
 _STORED_WITHIN_S: Final = 60.0
 FOLLOW_S: Final = 8 * REPORT_EVERY_S
-"""How long the entries may take to follow a wish, or to notice a healthy application."""
+"""How long the entries may take to apply a drain, or to notice a healthy application."""
 _NODE_FAILURES: Final = (InterfaceError, StoreError, ConfigError)
 """Failures to ask the nodes.  A ConfigError is about the operator's certificate."""
 
@@ -54,14 +54,14 @@ class DeployTraffic:
 
         Otherwise a deploy would find that out only after its migration.
         """
-        if silence := await self._find_node_failure():
+        if node_failure := await self._find_node_failure():
             raise NodeUnreachable(
                 "no machine can be drained. Repair the nodes first, or go "
                 "back one release with `flightmode rollback`, which works without them.\n"
-                f"Cause: {silence.message}",
-                hint=silence.hint_text,
+                f"Cause: {node_failure.message}",
+                hint=node_failure.hint_text,
                 changed_nothing=True,
-            ) from silence
+            ) from node_failure
 
     async def _find_node_failure(self) -> FlightmodeError | None:
         """Return why the nodes can't record a drain, or None if they can."""
@@ -107,14 +107,15 @@ class DeployTraffic:
             return
         revision = overview.wishes_revision
         if progress.find_drain(overview, machine) is None:
-            may_pause = at_any_cost or len(self._machines.present) == 1
+            accepts_gap = at_any_cost or len(self._machines.present) == 1
 
-            def rule(now: EntryOverview) -> Sequence[PendingCondition]:
-                is_stuck = _has_customers(now, machine, is_up=is_up) and not _can_drain(now, machine)
+            def list_waits_for_others(latest: EntryOverview) -> Sequence[PendingCondition]:
+                is_stuck = _has_customers(latest, machine, is_up=is_up) and not _can_drain(latest, machine)
                 return [PendingCondition("others", "", "no other machine serves customers")] if is_stuck else []
 
-            waited = await wait_for_rule(cluster, overview, rule, 0 if may_pause else FOLLOW_S, self._report)
-            if waited.left and not may_pause:
+            within_s = 0 if accepts_gap else FOLLOW_S
+            waited = await wait_for_rule(cluster, overview, list_waits_for_others, within_s, self._report)
+            if waited.left and not accepts_gap:
                 raise _build_still_needed_error(machine, "no other machine is known to serve them")
             if waited.left:
                 self._warn_of_downtime(machine, "no other machine serves customers")
@@ -135,10 +136,10 @@ class DeployTraffic:
     ) -> Sequence[PendingCondition]:
         """Wait until the entries follow, and then for `app.stop_s`: a WebSocket may never end."""
 
-        def list_waits(now: EntryOverview) -> Sequence[PendingCondition]:
-            return progress.list_drain_waits(now, MachineDrain(machine, app_only=True), revision)
+        def list_waits(latest: EntryOverview) -> Sequence[PendingCondition]:
+            return progress.list_drain_waits(latest, MachineDrain(machine, app_only=True), revision)
 
-        def list_entry_waits(now: EntryOverview) -> Sequence[PendingCondition]:
+        def list_entry_waits(latest: EntryOverview) -> Sequence[PendingCondition]:
             return [condition for condition in list_waits(now) if condition.topic != "requests"]
 
         waited = await wait_for_rule(cluster, overview, list_entry_waits, FOLLOW_S, self._report)
@@ -172,12 +173,12 @@ class DeployTraffic:
             self._report(Caution(f"No entry reports, so customers may not reach {machine} yet."))
             return None
 
-        def rule(now: EntryOverview) -> Sequence[PendingCondition]:
+        def list_waits(latest: EntryOverview) -> Sequence[PendingCondition]:
             # DNS follows by itself.  An entry that is down does not concern the application.
-            waits = progress.list_undrain_waits(now, machine, revision)
+            waits = progress.list_undrain_waits(latest, machine, revision)
             return [condition for condition in waits if condition.topic not in ("dns", "floating", "entry")]
 
-        waited = await wait_for_rule(cluster, overview, rule, FOLLOW_S, self._report)
+        waited = await wait_for_rule(cluster, overview, list_waits, FOLLOW_S, self._report)
         if any(condition.topic != "application" for condition in waited.left):
             raise DeployUnfinished(f"{machine} was not seen to get requests again:{waited.pending_text}")
         complaints = "\n".join(condition.text for condition in waited.left)
@@ -259,7 +260,7 @@ async def connect_to_nodes(cluster_dir: ClusterDir) -> AsyncIterator[ClusterClie
 
 
 async def hurry_entries(cluster: ClusterClient | None) -> None:
-    """Let the entries ask for orders more often, so that they follow the first drain at once."""
+    """Make the entries poll the nodes more often, so that they apply the first drain at once."""
     if cluster is not None:
         # This run may be what repairs the nodes.  The drain reports a failure that lasts.
         with suppress(FlightmodeError):
@@ -309,8 +310,8 @@ class OptionalTraffic(DeployTraffic):
         self._report(Caution(f"{text} Cause: {failure.message}"))
 
     async def refuse_without_nodes(self) -> None:
-        if silence := await self._find_node_failure():
-            self.stop_asking_nodes(silence)
+        if node_failure := await self._find_node_failure():
+            self.stop_asking_nodes(node_failure)
 
     async def list_user_drains(self) -> frozenset[str]:
         return await self._run_unless_skipped(super().list_user_drains, frozenset[str]())
@@ -352,9 +353,9 @@ class OptionalTraffic(DeployTraffic):
             self.stop_asking_nodes(failure)
         except DeployUnfinished:
             # A wait also runs out if the nodes fall silent during it.
-            if (silence := await self._find_node_failure()) is None:
+            if (node_failure := await self._find_node_failure()) is None:
                 raise
-            self.stop_asking_nodes(silence)
+            self.stop_asking_nodes(node_failure)
         return otherwise
 
 

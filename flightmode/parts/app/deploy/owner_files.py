@@ -33,15 +33,15 @@ async def warn_of_pending_settings(machines: DeployMachines, files: OwnerFiles) 
     """Say which machines have other settings or secrets than the owner."""
     names = machines.present_names
     last_changes = await run_on_each(names, lambda name: machines.run_step(name, steps.ReadLastPasswordChange()))
-    for name, ran in last_changes.items():
+    for name, result in last_changes.items():
         try:
-            refuse_outdated_directory(name, ran.out.strip(), files.password_changes)
+            refuse_outdated_directory(name, result.out.strip(), files.password_changes)
         except DirectoryOutdated as failure:
             machines.report(Caution(f"The machines keep their passwords, but {failure.message}"))
             return
     changes = await run_on_each(names, lambda name: machines.run_step(name, steps.FindChangedFiles(files.digests)))
-    for name, ran in changes.items():
-        if paths := ran.out.split():
+    for name, result in changes.items():
+        if paths := result.out.split():
             what = "secrets" if ENVIRONMENT in paths else "[app] settings"
             text = f"{name} has other {what} than this computer, and keeps them."
             machines.report(Caution(f"{text} To install yours, run `flightmode provision`."))

@@ -40,7 +40,7 @@ class ReleaseChange:
     async def choose_free_name(self, release: str, digest: str) -> str:
         """Return the release's name, with a suffix if it stands for another archive, which the machines would start.
 
-        The caller chooses the name.  So a thief of CI's secret could give his code the name of a trusted commit.
+        The caller chooses the name.  So a thief of CI's secret could give other code the name of a trusted commit.
         The archive decides the suffix, so that a repeated deploy finds it again.
         """
         suffixes = (compute_digest(f"{digest}{number}".encode())[:8] for number in itertools.count())
@@ -54,8 +54,8 @@ class ReleaseChange:
     async def _is_taken(self, release: str, digest: str) -> bool:
         if known := self.machines.record.digests.get(release):
             return known != digest
-        on_machines = await self.machines.read_archive_digests(release)
-        return any(found != digest for found in on_machines.values())
+        digest_by_machine = await self.machines.read_archive_digests(release)
+        return any(stored != digest for stored in digest_by_machine.values())
 
     async def deploy(
         self,
@@ -106,8 +106,8 @@ class ReleaseChange:
         if any(machine.current != release for machine in machines.present):
             await self.traffic.refuse_needless_downtime()
         if before.target:
-            does = "Continuing" if before.target == release else "Giving up"
-            machines.report(f"{does} the interrupted change to {before.target}.")
+            action = "Continuing" if before.target == release else "Giving up"
+            machines.report(f"{action} the interrupted change to {before.target}.")
         inputs = next_step.DeployInputs(
             migrates=bool(machines.config.app.migrate),
             left_out=tuple(machines.left_out),

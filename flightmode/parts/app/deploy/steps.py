@@ -6,8 +6,7 @@ from typing import Annotated
 from pydantic import Field
 
 from flightmode.config import Config
-from flightmode.model.app import app_paths
-from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.model.app.app_paths import PRODUCTION, AppInstance
 from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
 from flightmode.parts.app.machines.disk_scripts import write_atomically
@@ -17,8 +16,7 @@ from flightmode.parts.app.machines.steps import AppUnit, LockedStep, Release
 from flightmode.parts.app.machines.unit_scripts import check_health, list_app_units
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
 from flightmode.parts.app.release.static.steps import publish_static_files
-from flightmode.parts.app.workers import steps as worker_commands
-from flightmode.parts.app.workers.steps import LIST_STILL_FINISHING, RESTART_WORKERS, RESUME_WORKERS
+from flightmode.parts.app.workers.steps import LIST_STILL_FINISHING, RESTART_WORKERS, RESUME_WORKERS, restart_worker
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.shell_template import sh
@@ -26,6 +24,8 @@ from flightmode.shell_template import sh
 
 @dataclass(frozen=True, slots=True)
 class Migrate(LockedStep):
+    """Run `app.migrate` in the built release, and note on the disk that this attempt has succeeded."""
+
     release: Release
     attempt: Annotated[str, Field(pattern=rf"^{RELEASE_NAME}\.[0-9]+$")]
 
@@ -35,6 +35,8 @@ class Migrate(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class Switch(LockedStep):
+    """Start a built release in the place of the current one.  switch_release.sh has the order."""
+
     release: Release
     keeps_paused: bool = False
     """Whether paused workers stay so."""
@@ -45,17 +47,21 @@ class Switch(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class StopApplication(LockedStep):
+    """Take back the first release of a machine, which has no earlier one to switch to."""
+
     def render_change(self, config: Config) -> str:
         return stop_app(config)
 
 
 @dataclass(frozen=True, slots=True)
 class RestartUnit(LockedStep):
+    """Restart the web server, or one worker, in the current release."""
+
     unit: AppUnit
 
     def render_change(self, config: Config) -> str:
         if self.unit != PRODUCTION.web_unit:
-            return worker_commands.restart_worker(self.unit)
+            return restart_worker(self.unit)
         return sh(t"systemctl reset-failed {self.unit} 2>/dev/null || :\nsystemctl restart {self.unit}")
 
 
@@ -100,18 +106,20 @@ rm -f {at.passed_marker} {at.current_link}
 {render_flush(at.root):raw}""")
 
 
-def list_units_command(at: app_paths.AppInstance) -> str:
+def list_units_command(at: AppInstance) -> str:
     """Return a command that prints the units of the web server and the workers."""
     return f"cd {UNITS} && ls -d {at.web_unit} {at.worker_unit_name('*')} 2>/dev/null || true"
 
 
-def restart_units_command(at: app_paths.AppInstance) -> str:
+def restart_units_command(at: AppInstance) -> str:
     """Return a command that restarts the web server and the workers.  Production's workers finish their tasks.
 
     The check that follows says more about a unit that does not start.
     """
-    is_production = at == app_paths.PRODUCTION
-    first = f"{RESTART_WORKERS}\nunits={at.web_unit}" if is_production else f"units=$({list_units_command(at)})"
-    return f"""{first}
+    if at == PRODUCTION:
+        choose_units = f"{RESTART_WORKERS}\nunits={at.web_unit}"
+    else:
+        choose_units = f"units=$({list_units_command(at)})"
+    return f"""{choose_units}
 systemctl reset-failed $units 2>/dev/null || :
 systemctl restart $units || :"""

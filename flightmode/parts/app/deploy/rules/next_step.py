@@ -30,9 +30,9 @@ class DeployInputs:
     left_out: tuple[str, ...] = ()
     drained_by_user: frozenset[str] = frozenset()
     checks_release: bool = False
-    """Whether the built release is loaded and asked about its settings."""
+    """Whether the built release is loaded, to check its settings."""
     compares_errors: bool = False
-    """Whether the first machine's customers decide if the others follow."""
+    """Whether the first machine is a canary, whose errors decide if the others follow."""
     is_catch_up: bool = False
 
 
@@ -250,6 +250,7 @@ def _keep_tasks_from_older_workers(
     releases = {machine.name: machine.current for machine in machines if machine.has_workers}
     is_switch = step is not None and step.kind is DeployStepKind.SWITCH and step.machines[0] in releases
     if step is not None and is_switch:
+        # The pause must come first, so judge by the releases as they will be after this switch.
         releases[step.machines[0]] = step.release
     newest = max(releases.values(), key=lambda release: _rank_release(record, release), default="")
     older = [name for name, release in releases.items() if release not in ("", newest)]
