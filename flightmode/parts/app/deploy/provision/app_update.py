@@ -1,4 +1,4 @@
-"""Brings the application in line with [app], after the other steps of all hosts."""
+"""Applies changes of [app] to the running application, after `provision` has done all its other steps."""
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
@@ -38,7 +38,7 @@ _END = ProvisionStep("forget the application's previous settings", unit_scripts.
 
 @dataclass(slots=True)
 class AppUpdate:
-    """The work that some hosts' plans have left.  Every method may be repeated."""
+    """Does the `AppWork` that the hosts' plans have left.  Every method may be repeated."""
 
     cluster_dir: ClusterDir
     planned: Sequence[tuple[DesiredHost, HostPlan]]
@@ -60,20 +60,21 @@ class AppUpdate:
         if changed and self._list_hosts_needing(AppWork.RELEASE):
             # The new machine can then serve while the old one restarts.
             await self._catch_up_machines()
-        for at, host in enumerate(changed):
-            await self._apply_settings(host, spared=[each.name for each in changed[at + 1 :]])
+        names = [host.name for host in changed]
+        for position, host in enumerate(changed):
+            await self._apply_settings(host, remaining=names[position + 1 :])
         await self._catch_up_machines()
-        return len({*self.caught_up, *(each.name for each in changed)})
+        return len({*self.caught_up, *names})
 
     async def update_replacement_node(self) -> int:
-        """Like `update_machines`, during a node's replacement, which no edit or bad build may hold up."""
-        later = f"Afterwards, run: {self._format_command('provision')}"
+        """Only give new machines the release, and warn if that fails: nothing may delay a node's replacement."""
+        advice = f"Afterwards, run: {self._format_command('provision')}"
         if self._list_hosts_needing(AppWork.RESTART):
-            self.report(Caution(f"The application keeps its previous settings for now.\n{later}"))
+            self.report(Caution(f"The application keeps its previous settings for now.\n{advice}"))
         try:
             await self._catch_up_machines()
         except FlightmodeError as failure:
-            self.report(Caution(f"A machine lacks your application: {failure.message}\n{later}"))
+            self.report(Caution(f"A machine lacks your application: {failure.message}\n{advice}"))
         return len(self.caught_up)
 
     async def remove_from_old_machines(self, *, keep: Collection[str]) -> int:
@@ -81,34 +82,35 @@ class AppUpdate:
 
         `keep` are the machines whose web entry is still in use.
         """
-        leaving, steps = ([e for e in self._list_hosts_needing(AppWork.REMOVE) if e.name not in keep], 0)
+        leaving = [host for host in self._list_hosts_needing(AppWork.REMOVE) if host.name not in keep]
         if leaving and self._lacks_release():
-            names = " and ".join(each.name for each in leaving)
+            names = " and ".join(host.name for host in leaving)
             text = f"The application stays on {names}, because no other was seen with a release."
-            then = "Run `flightmode deploy`, and then `flightmode provision` for all machines."
-            self.report(Caution(f"{text}\n{then}"))
+            advice = "Run `flightmode deploy`, and then `flightmode provision` for all machines."
+            self.report(Caution(f"{text}\n{advice}"))
             return 0
+        step_count = 0
         for host in leaving:
-            removal = plan_app_removal(host).steps
-            await self._run_steps(host, *removal)
-            steps += len(removal)
-        return steps
+            steps = plan_app_removal(host).steps
+            await self._run_steps(host, *steps)
+            step_count += len(steps)
+        return step_count
 
     def suggest_next_commands(self) -> list[str]:
         """Say what to type, if some machines have no release."""
         if not (waiting := self._list_awaiting_release()):
             return []
-        ready = f"Your application has no release on {' and '.join(waiting)} yet."
-        return [f"{ready}\n     In your project's directory: {self._format_command('deploy')}"]
+        text = f"Your application has no release on {' and '.join(waiting)} yet."
+        return [f"{text}\n     In your project's directory: {self._format_command('deploy')}"]
 
     def _list_hosts_needing(self, work: AppWork) -> list[DesiredHost]:
         return [host for host, plan in self.planned if plan.app is work]
 
     def _list_awaiting_release(self) -> list[str]:
-        return [e.name for e in self._list_hosts_needing(AppWork.RELEASE) if e.name not in self.caught_up]
+        return [host.name for host in self._list_hosts_needing(AppWork.RELEASE) if host.name not in self.caught_up]
 
     def _lacks_release(self) -> bool:
-        """A machine that this run has left out may have no release either."""
+        """Whether no machine of the application is known to have a release.  Those left out of this run aren't."""
         machines = app_machines(self.cluster_dir.config)
         released = {host.name for host, _ in self.planned} - {*self._list_awaiting_release()}
         return bool(machines) and released.isdisjoint(machines)
@@ -122,9 +124,9 @@ class AppUpdate:
             self.caught_up += await catch_up_machines(self.cluster_dir, report=self.report, lost=self.lost, new=new)
 
     async def _sort_failing_first(self, hosts: list[DesiredHost]) -> list[DesiredHost]:
-        """A machine that is down or was interrupted goes first: customers need the others.
+        """Put first the machines that are down or were interrupted, because customers need the others.
 
-        The rest keep their order after a failover, so a repeated run begins with the one that is still drained.
+        The rest are sorted by name, so that even after a failover a repeated run begins with the drained one.
         """
         if len(hosts) < 2:
             return hosts
@@ -134,9 +136,9 @@ class AppUpdate:
             answers = await run_on_each(remotes, lambda name: remotes[name].run(probe))
         return sorted(hosts, key=lambda host: (answers[host.name].status == 0, host.name))
 
-    async def _apply_settings(self, host: DesiredHost, spared: Sequence[str]) -> None:
-        """Give one machine its new settings, or else its previous ones."""
-        files = tuple(replace(e, path=f"{NEXT}/{basename(e.path)}") for e in host.app_files)
+    async def _apply_settings(self, host: DesiredHost, remaining: Sequence[str]) -> None:
+        """Give one machine its new settings.  If they fail, restore the old ones and raise AppChangeFailed."""
+        files = tuple(replace(file, path=f"{NEXT}/{basename(file.path)}") for file in host.app_files)
         try:
             await self._run_steps_drained(
                 host,
@@ -148,24 +150,25 @@ class AppUpdate:
         except DeployUnfinished:
             raise
         except (ReleaseUnhealthy, StepFailed) as failure:
-            why = failure.message.partition("\nNo further machine")[0]
+            cause = failure.message.partition("\nNo further machine")[0]
             self.report(Caution(f"{host.name}: the new settings fail, so it gets the old ones."))
-            lines = [why, await self._restore_settings(host)]
-            lines += [f"Not changed: {', '.join(spared)}."] if spared else []
+            lines = [cause, await self._restore_settings(host)]
+            if remaining:
+                lines.append(f"Not changed: {', '.join(remaining)}.")
             lines.append("Correct [app] or its secrets file, and repeat the command.")
             raise AppChangeFailed("\n".join(lines), hint=self._format_command("provision")) from None
         await self._run_steps(host, _END)
 
     async def _restore_settings(self, host: DesiredHost) -> str:
-        """Restore the previous settings, and say how that has ended."""
-        back = ProvisionStep("restore the previous settings", unit_scripts.install_files_command(BEFORE), lasts=True)
+        """Restore the previous settings, and return a sentence about the outcome."""
+        restore = ProvisionStep("restore the previous settings", unit_scripts.install_files_command(BEFORE), lasts=True)
         try:
             # The workers that flightmode.toml names may not exist with these settings.
-            await self._run_steps_drained(host, back, _RESTART, _END, units=[WEB_UNIT])
+            await self._run_steps_drained(host, restore, _RESTART, _END, units=[WEB_UNIT])
         except FlightmodeError as failure:
-            why = " ".join(line.strip("| ") for line in failure.message.splitlines()[:2])
-            state = " It may still be drained." if self.cluster_dir.config.entry.domains else ""
-            return f"Going back to the previous settings has failed too: {why}.{state}"
+            cause = " ".join(line.strip("| ") for line in failure.message.splitlines()[:2])
+            drain_warning = " It may still be drained." if self.cluster_dir.config.entry.domains else ""
+            return f"Going back to the previous settings has failed too: {cause}.{drain_warning}"
         return f"{host.name} has its previous settings again, and is healthy."
 
     async def _run_steps_drained(

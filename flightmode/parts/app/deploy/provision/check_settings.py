@@ -1,6 +1,8 @@
 """Runs the release check on changed settings, before any machine gets them.
 
-One machine loads its running release with the new settings, and after a definite finding also with the installed ones.
+One machine loads its running release with the new settings.  After a definite finding, it loads the release with the
+installed settings too.  As in a deploy, `has_new_fault` decides which findings stop the change.  But unlike in a
+deploy, none does if the installed settings can't be checked, because the new ones may be their repair.
 """
 
 import base64
@@ -42,7 +44,7 @@ from flightmode.shell_template import sh
 
 @dataclass(frozen=True, slots=True)
 class _AppSettings:
-    """What the check can see of the application's files on a machine."""
+    """The parts of a machine's environment and units that the check uses."""
 
     environment: bytes
     command: str
@@ -51,7 +53,7 @@ class _AppSettings:
 
 @dataclass(frozen=True, slots=True)
 class _ReadSettings(steps.MachineStep):
-    """Print the name and the Base64 of each file.  After an interrupted change, these are the files from before it."""
+    """Print each file's name and its content in Base64.  After an interrupted change, print the saved files."""
 
     def render(self, config: Config, token: str) -> str:
         return f"""set -e
@@ -61,7 +63,7 @@ for file; do content=$(base64 -w 0 "$file"); echo "${{file##*/}} $content"; done
 
 @dataclass(frozen=True, slots=True)
 class _ProbeSettings(steps.LockedStep):
-    """Probe a release with the variables on standard input.  Only root can read them, and they reach no disk."""
+    """Probe a release with the variables on standard input.  Only root can read them, and they stay in memory."""
 
     release: str
     request: ReleaseProbeRequest
@@ -82,9 +84,11 @@ async def check_new_settings(
     """
     if not hosts:
         return
-    optional = candidate_app_machines(cluster_dir.config)
-    wanted = {host.name: _parse_settings({basename(f.path): f.content for f in host.app_files}) for host in hosts}
-    async with connect_machines(cluster_dir, connect_by_ssh, report, optional=optional, lost=lost) as machines:
+    optional_machines = candidate_app_machines(cluster_dir.config)
+    wanted = {
+        host.name: _parse_settings({basename(file.path): file.content for file in host.app_files}) for host in hosts
+    }
+    async with connect_machines(cluster_dir, connect_by_ssh, report, optional=optional_machines, lost=lost) as machines:
         installed = await run_on_each(wanted.keys() & machines.links, lambda name: _read_settings(machines, name))
         changed = {name: old for name, old in installed.items() if old and _is_edited(old, wanted[name])}
         if not changed:
@@ -107,10 +111,10 @@ async def check_new_settings(
 
 
 async def _read_settings(machines: DeployMachines, name: str) -> _AppSettings | None:
-    """Return None if a file is lost.  Installing it again is a repair."""
-    ran = await machines.run_step(name, _ReadSettings())
-    lines = (line.partition(" ") for line in ran.out.splitlines())
-    files = {file: base64.b64decode(content) for file, _, content in lines} if ran.status == 0 else {}
+    """Return the installed settings.  None if a file is missing: installing it again needs no check."""
+    result = await machines.run_step(name, _ReadSettings())
+    lines = (line.partition(" ") for line in result.out.splitlines())
+    files = {file: base64.b64decode(content) for file, _, content in lines} if result.status == 0 else {}
     return _parse_settings(files) if {basename(ENVIRONMENT), WEB_UNIT} <= files.keys() else None
 
 
@@ -122,12 +126,12 @@ def _parse_settings(files: Mapping[str, bytes]) -> _AppSettings:
 
 
 def _is_edited(old: _AppSettings, new: _AppSettings) -> bool:
-    """Whether more has changed than the passwords that Flightmode makes."""
+    """Whether anything has changed other than the passwords that Flightmode generates."""
     return _remove_own_passwords(old) != _remove_own_passwords(new)
 
 
 def _remove_own_passwords(settings: _AppSettings) -> _AppSettings:
-    """Placeholders copy a password into other variables."""
+    """Remove those passwords from all variables, because placeholders may have copied them."""
     environment = settings.environment
     for password in re.findall(rb'(?m)^(?:DATABASE|CACHE)_URL="\w+://[^:@\n]*:([^@\n]+)@', environment):
         environment = environment.replace(password, b"")
@@ -149,8 +153,9 @@ async def _find_new_faults(
     if list_definite_faults(findings):
         machines.report(f"{name}: comparing with the previous settings")
         old_facts, old_findings = await _probe_settings(machines, name, image, old)
-        if _has_answered_as_much(old_facts, new_facts):
-            stopping = [finding for finding in findings if has_new_fault(finding, list_definite_faults(old_findings))]
+        if _can_compare(old_facts, new_facts):
+            old_faults = list_definite_faults(old_findings)
+            stopping = [finding for finding in findings if has_new_fault(finding, old_faults)]
         else:
             machines.report(Caution("The previous settings could not be checked, so no finding stops the new ones."))
     for finding in findings:
@@ -166,12 +171,12 @@ async def _probe_settings(
     setup = replace(describe_setup(machines.config), command=settings.command, workers=settings.workers)
     setup = resolve_image_command(setup, image)
     request = build_probe_request(machines, release, setup, is_alone=True)
-    ran = await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
-    facts = parse_facts(name, ran.out)
+    result = await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
+    facts = parse_facts(name, result.out)
     return facts, judge_release([facts], setup)
 
 
-def _has_answered_as_much(old: ReleaseFacts, new: ReleaseFacts) -> bool:
-    """If the old settings don't load, their faults are unknown, and the new ones may be the repair."""
+def _can_compare(old: ReleaseFacts, new: ReleaseFacts) -> bool:
+    """Whether the probe has learned as much about the old settings as about the new ones."""
     has_loaded = bool(old.server) and old.load_error in ("", new.load_error)
     return has_loaded and old.is_exact and {*old.failed_questions} <= {*new.failed_questions}

@@ -9,7 +9,7 @@ from flightmode.parts.app.deploy.provision.unit_scripts import BEFORE, INSTALLED
 _LIST_VARIABLES: Final = r"""awk '
     !quoted && /^[A-Za-z_][A-Za-z0-9_]*="/ { print "app variable", substr($0, 1, index($0, "=") - 1) }
     { gsub(/\\./, ""); quoted = (quoted + gsub(/"/, "")) % 2 }'"""
-"""It counts the quotes, so that no line of a value is printed as a name."""
+"""Prints the variables' names.  It counts the quotes, so that no line of a multi-line value is taken for a name."""
 _LIST_STATE: Final = f"""[ ! -e {app_paths.DIRECTORY} ] || echo "app installed"
 [ ! -e {app_paths.CURRENT} ] || echo "app released"
 [ ! -e {BEFORE} ] || echo "app unfinished"
@@ -20,13 +20,15 @@ for name in $({INSTALLED}); do
 done"""
 SCRIPT: Final = f"""[ ! -e {app_paths.ENVIRONMENT} ] || {_LIST_VARIABLES} {app_paths.ENVIRONMENT}
 {_LIST_STATE}"""
-"""Every host is asked, because flightmode.toml may no longer name its application or a worker."""
+"""It runs on every host, which may still have an application or a worker that flightmode.toml no longer names."""
 
 
 def parse_app_facts(answer: str) -> AppFacts:
     """Parse the output of `SCRIPT`.  Other lines are ignored."""
-    words, units, enabled = set[str](), dict[str, str](), set[str]()
-    variables = set[str]()
+    flags: set[str] = set()
+    units: dict[str, str] = {}
+    enabled: set[str] = set()
+    variables: set[str] = set()
     for line in answer.splitlines():
         match line.split():
             case ["app", "unit", name, *state]:
@@ -35,13 +37,13 @@ def parse_app_facts(answer: str) -> AppFacts:
                 enabled.add(name)
             case ["app", "variable", name]:
                 variables.add(name)
-            case ["app", word]:
-                words.add(word)
+            case ["app", flag]:
+                flags.add(flag)
     return AppFacts(
-        is_installed="installed" in words,
-        has_release="released" in words,
-        is_unfinished="unfinished" in words,
-        has_staging_site="staging" in words,
+        is_installed="installed" in flags,
+        has_release="released" in flags,
+        is_unfinished="unfinished" in flags,
+        has_staging_site="staging" in flags,
         units=units,
         enabled=frozenset(enabled),
         variables=frozenset(variables),

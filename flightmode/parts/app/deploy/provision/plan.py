@@ -1,8 +1,4 @@
-"""Decides what `provision` does about a host's application.  Pure.
-
-Before the first release, its files are written like all others.  After that they change only in the
-machine's own turn, because a crash or a boot would bring unchecked settings to the customers.
-"""
+"""Decides what `provision` does about a host's application.  Pure."""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -24,19 +20,21 @@ def list_app_units(host: DesiredHost) -> list[str]:
 
 
 def merge_idle_app_files(_config: Config, host: DesiredHost, facts: HostFacts, _release: str) -> DesiredHost:
-    """Treat the application's files like all others, if no customer can notice that."""
+    """Treat the application's files like all others, unless it may be serving customers."""
     return host if facts.app.is_live else replace(host, files=(*host.files, *host.app_files))
 
 
 def plan_app_steps(_config: Config, host: DesiredHost, facts: HostFacts, _due: Collection[str]) -> list[ProvisionStep]:
-    """Return the steps that disturb no customer.  They follow the files and systemd's reload."""
-    units, had, steps = list_app_units(host), facts.app, []
-    extra = [name for name in had.units if name not in units]
-    if units and extra and not had.is_live:
-        steps.append(ProvisionStep(f"remove {' '.join(extra)}", remove_workers(extra)))
-    # A new worker of a live application has no file before the machine's turn.
-    there = [name for name in units if name in had.units or not had.is_live]
-    if disabled := [name for name in there if name not in had.enabled]:
+    """Return the steps that disturb no customer.  They run after the files are written and systemd has reloaded."""
+    units = list_app_units(host)
+    app = facts.app
+    steps = []
+    obsolete = [name for name in app.units if name not in units]
+    if units and obsolete and not app.is_live:
+        steps.append(ProvisionStep(f"remove {' '.join(obsolete)}", remove_workers(obsolete)))
+    # A new worker of a live application has no unit file until `AppUpdate` installs it.
+    installed = [name for name in units if name in app.units or not app.is_live]
+    if disabled := [name for name in installed if name not in app.enabled]:
         command = f"systemctl enable --quiet {' '.join(disabled)}"
         steps.append(ProvisionStep("enable the application at boot", command))
     return steps
@@ -50,13 +48,13 @@ def plan_finishing_tasks(host: DesiredHost) -> list[ProvisionStep]:
 
 
 def find_remaining_work(host: DesiredHost, facts: HostFacts) -> AppWork:
-    """Return what is left after the steps of all hosts."""
-    had = facts.app
+    """Return what `AppUpdate` must do for this host, after the steps of all hosts."""
+    app = facts.app
     if not host.app_files:
-        return AppWork.REMOVE if had.is_installed or had.units else AppWork.NOTHING
-    if not had.has_release:
+        return AppWork.REMOVE if app.is_installed or app.units else AppWork.NOTHING
+    if not app.has_release:
         return AppWork.RELEASE
-    is_changed = any(map(facts.lacks_file, host.app_files)) or {*had.units} != {*list_app_units(host)}
+    is_changed = any(map(facts.lacks_file, host.app_files)) or {*app.units} != {*list_app_units(host)}
     # A unit that crashes is `activating` between its attempts, and a restart would not help it.
-    is_stopped = any(state in _STOPPED for state in had.units.values())
-    return AppWork.RESTART if is_changed or is_stopped or had.is_unfinished else AppWork.NOTHING
+    is_stopped = any(state in _STOPPED for state in app.units.values())
+    return AppWork.RESTART if is_changed or is_stopped or app.is_unfinished else AppWork.NOTHING

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from flightmode.model.app import app_paths
 from flightmode.parts.app.deploy.provision.unit_scripts import STOP_ALL
-from flightmode.parts.app.deploy.staging import provision
+from flightmode.parts.app.deploy.staging.provision import SITE_REMOVAL
 from flightmode.parts.app.machines.image_access import render_removal
 from flightmode.parts.app.machines.provision import firewall, runner_units
 from flightmode.parts.app.machines.provision.temporary_files import render_tmp_removal
@@ -16,7 +16,7 @@ from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import stop_units_command
 
-REMOVE_SITE = ProvisionStep("remove the staging site", provision.REMOVAL, lasts=True)
+REMOVE_SITE = ProvisionStep("remove the staging site", SITE_REMOVAL, lasts=True)
 _STOP_APP = ProvisionStep(
     "stop the application",
     runner_units.REMOVAL
@@ -37,18 +37,20 @@ def plan_site_removal(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionSt
 def plan_app_removal(wanted: DesiredHost) -> HostPlan:
     """Plan to remove the application's units and secrets, and the proxy that came with it.
 
-    The releases and the application's own files stay.  The link to the current release and the
-    record go, or a machine that returns months later would start with outdated code.
+    The releases and the application's own files stay.  The record and the link to the current release
+    are deleted, because a machine that returns months later must not start with outdated code.
     """
-    proxy = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
-    files = " ".join((app_paths.CURRENT, app_paths.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
-    own = f"{PROXY_HOME} " if proxy else ""
-    # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app_paths.DIRECTORY}"
-    stop = [ProvisionStep("stop the proxy", stop_units_command(proxy))] if proxy else []
-    return HostPlan(wanted.name, (), (_STOP_APP, *stop, ProvisionStep("remove the application", rest)))
+    proxy_units = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
+    files = " ".join((app_paths.CURRENT, app_paths.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy_units))))
+    proxy_home = f"{PROXY_HOME} " if proxy_units else ""
+    # The directory goes last, so that the next run finishes an interrupted removal.
+    delete_command = f"rm -f {files} && systemctl daemon-reload && rm -rf {proxy_home}{app_paths.DIRECTORY}"
+    stop_proxy = [ProvisionStep("stop the proxy", stop_units_command(proxy_units))] if proxy_units else []
+    return HostPlan(wanted.name, (), (_STOP_APP, *stop_proxy, ProvisionStep("remove the application", delete_command)))
 
 
-def plan_full_removal(wanted: DesiredHost, found: Collection[str]) -> list[ProvisionStep]:
-    """In an uninstall, remove both, also if flightmode.toml no longer names them."""
-    return [REMOVE_SITE, *plan_app_removal(wanted).steps] if wanted.app_files or app_paths.ROOT in found else []
+def plan_full_removal(wanted: DesiredHost, existing_paths: Collection[str]) -> list[ProvisionStep]:
+    """In an uninstall, remove the site and the application, even if flightmode.toml no longer names them."""
+    return (
+        [REMOVE_SITE, *plan_app_removal(wanted).steps] if wanted.app_files or app_paths.ROOT in existing_paths else []
+    )

@@ -1,4 +1,7 @@
-"""Names the secrets that 0.3.0 or ce759504 has installed with `${NAME}` as text, and whose value therefore changes."""
+"""Warns of the secrets whose value changes after an upgrade.
+
+0.3.0 and ce759504 installed `${NAME}` in the secrets file as plain text.  It is now replaced by that variable's value.
+"""
 
 import io
 from collections.abc import Sequence
@@ -20,7 +23,7 @@ from flightmode.remote.port import RemoteHost
 
 
 async def warn_of_changing_secrets(cluster_dir: ClusterDir, hosts: Sequence[DesiredHost], report: Report) -> None:
-    """Name each such variable on these hosts, and never a value.  Raises DeployUnfinished, HostUnreachable."""
+    """Warn of each such variable on these hosts, without its value.  Raises DeployUnfinished, HostUnreachable."""
     config = cluster_dir.config
     sites = (
         (config.app.secrets_file, PRODUCTION, app_machines(config), "provision"),
@@ -57,7 +60,7 @@ def _render_unexpanded_lines(path: Path) -> dict[str, str]:
 
 async def _read_environment(machine: str, remote: RemoteHost, instance: AppInstance) -> str:
     path = instance.environment_file
-    ran = await remote.run(f"[ ! -e {path} ] || cat {path}")
-    if ran.status != 0:
-        raise DeployUnfinished(f"{machine} can't read {path}: {ran.err.strip()}")
-    return ran.out
+    result = await remote.run(f"[ ! -e {path} ] || cat {path}")
+    if result.status != 0:
+        raise DeployUnfinished(f"{machine} can't read {path}: {result.err.strip()}")
+    return result.out

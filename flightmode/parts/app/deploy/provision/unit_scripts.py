@@ -1,6 +1,7 @@
 """Shell commands that change or remove the application's units and environment.  Pure.
 
-A change keeps the previous files in `BEFORE` until it has ended, so it can always be taken back.
+A change is BEGIN, an upload to `NEXT`, `install_files_command`, RESTART and END.  The previous files stay in `BEFORE`
+until END, so they can always be restored.
 """
 
 from typing import Final
@@ -16,8 +17,8 @@ from flightmode.provision.desired.desired_state import UNITS
 NEXT: Final = f"{app_paths.DIRECTORY}/next"
 BEFORE: Final = f"{app_paths.DIRECTORY}/before"
 
-
 INSTALLED: Final = list_units_command(app_paths.PRODUCTION)
+"""Prints the names of the installed units."""
 
 BEGIN: Final = f"""set -e
 rm -rf {NEXT} {BEFORE}.draft
@@ -28,19 +29,18 @@ mkdir -m 700 {BEFORE}.draft
 for unit in $({INSTALLED}); do cp -p "{UNITS}/$unit" {BEFORE}.draft; done
 {render_durable_move(f"{BEFORE}.draft", BEFORE, is_tree=True)}
 """
-"""Saves the present files, unless an interrupted change did so.  Makes room for the new ones."""
-
+"""Empties `NEXT`, and saves the installed files in `BEFORE` unless an interrupted change has done so."""
 
 RESTART: Final = f"set -e\n{restart_units_command(app_paths.PRODUCTION)}"
 
 END: Final = f"{render_durable_move(BEFORE, f'{BEFORE}.draft', is_tree=True)} && rm -rf {BEFORE}.draft {NEXT}"
-"""Renames first, because a half deleted `BEFORE` would be restored as it is."""
+"""Deletes the saved files.  It renames `BEFORE` first, so that a partly deleted one is never restored."""
 
 
 def install_files_command(directory: str) -> str:
     """Return a command that makes the files in `NEXT` or `BEFORE` the installed ones.
 
-    It removes the workers that are not among them, whose tasks may still finish.  It restarts nothing else.
+    It removes the workers that are not among them, but lets their tasks finish.  It restarts nothing.
     """
     return render_program(
         __file__,
@@ -55,9 +55,9 @@ def install_files_command(directory: str) -> str:
 
 
 def _remove_units_command(units: str) -> str:
-    """A unit that had to be killed would stay in systemd's list of failures."""
-    forget = f"systemctl reset-failed {units} 2>/dev/null || true"
-    return f"systemctl disable --quiet --now {units}; {forget}; (cd {UNITS}; rm -f {units})"
+    """Without `reset-failed`, a unit that had to be killed would stay in systemd's list of failures."""
+    reset_failed = f"systemctl reset-failed {units} 2>/dev/null || true"
+    return f"systemctl disable --quiet --now {units}; {reset_failed}; (cd {UNITS}; rm -f {units})"
 
 
 def remove_workers(units: list[str]) -> str:

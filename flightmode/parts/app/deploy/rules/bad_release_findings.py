@@ -1,13 +1,13 @@
-"""Tells people of a release that gives customers errors, of its trial, and of a watch that has not ended."""
+"""The findings about a release that gives customers errors, about its trial, and about its watch."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from flightmode.health import release_finding_codes as lacks
 from flightmode.health.customer_impact import has_no_primary
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
+from flightmode.health.release_finding_codes import GoingBackFailed, PreviousReleaseFails, ReleaseHurts, ReleaseWentBack
 from flightmode.model.app.release_watch import WATCH_S, is_watched
 from flightmode.model.app.releases import OrderKind, OrderOutcome, ReleasesRecord
 from flightmode.model.text.format_duration import humanize_duration
@@ -20,7 +20,7 @@ _ALARM_S: Final = 3600.0
 
 
 def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
-    """Link customers' errors to the deploy that they came with, whether or not it will go back by itself."""
+    """Attribute customers' errors to the deploy that they began with, even if rollbacks aren't automatic."""
     record, entry = facts.evidence.releases, facts.evidence.entry
     if record is None or record.watch is None or entry is None or not is_watched(record.watch, facts.wall_s):
         return
@@ -33,11 +33,11 @@ def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
     if state.previous is not None and abs(facts.wall_s - state.since_wall_s) < AFTER_FAILOVER_S:
         return
     if harm := describe_lasting_harm(record.watch, entry.seen):
-        yield lacks.ReleaseHurts.build_finding(harm)
+        yield ReleaseHurts.build_finding(harm)
 
 
 def check_last_trial(facts: HealthFacts) -> Iterator[Finding]:
-    """Tell what a recent trial has seen, until somebody deploys or rolls back."""
+    """Report the outcome of a recent trial, until somebody deploys or rolls back."""
     record = facts.evidence.releases or ReleasesRecord()
     trial = _find_last_trial(record)
     if trial is None:
@@ -49,10 +49,10 @@ def check_last_trial(facts: HealthFacts) -> Iterator[Finding]:
         return
     reason = trial.order.request.reason
     if has_gone_back:
-        kind: type[lacks.ReleaseWentBack | lacks.GoingBackFailed] = lacks.ReleaseWentBack
+        kind: type[ReleaseWentBack | GoingBackFailed] = ReleaseWentBack
         sentences = [f"the cluster went back to the release {previous}", reason, trial.seen]
     else:
-        kind = lacks.GoingBackFailed
+        kind = GoingBackFailed
         failure = "" if trial.error is None else summarize_error(trial.error)
         seen = "" if trial.seen in failure else trial.seen
         sentences = ["trying the previous release did not help", reason, failure, seen]
@@ -60,8 +60,19 @@ def check_last_trial(facts: HealthFacts) -> Iterator[Finding]:
     yield replace(kind.build_finding(escape_unprintable(f"{first}: {'; '.join(details)}")), since_wall_s=trial.wall_s)
 
 
+def _find_last_trial(record: ReleasesRecord) -> OrderOutcome | None:
+    """Return the last trial's outcome, unless a deploy or a rollback has succeeded since."""
+    for outcome in reversed(record.outcomes):
+        kind = outcome.order.request.kind
+        if kind is OrderKind.TRIAL:
+            return outcome
+        if kind in (OrderKind.DEPLOY, OrderKind.ROLLBACK) and outcome.result is not None:
+            return None
+    return None
+
+
 def check_previous_release(facts: HealthFacts) -> Iterator[Finding]:
-    """Tell of pages that fail since the cluster has gone back, for a day or until somebody deploys or rolls back."""
+    """Report pages that fail after an automatic rollback, for a day or until somebody deploys or rolls back."""
     record = facts.evidence.releases
     if record is None or record.deploys is None or (watch := record.return_watch) is None:
         return
@@ -72,26 +83,16 @@ def check_previous_release(facts: HealthFacts) -> Iterator[Finding]:
         "The old code may not fit the new schema. Deploy a repair, or return to the release that had errors with "
         f"`flightmode deploy --commit {watch.release.partition('-')[0]}`"
     )
-    yield replace(lacks.PreviousReleaseFails.build_finding(text), since_wall_s=watch.counted_wall_s)
-
-
-def _find_last_trial(record: ReleasesRecord) -> OrderOutcome | None:
-    for outcome in reversed(record.outcomes):
-        kind = outcome.order.request.kind
-        if kind is OrderKind.TRIAL:
-            return outcome
-        if kind in (OrderKind.DEPLOY, OrderKind.ROLLBACK) and outcome.result is not None:
-            return None
-    return None
+    yield replace(PreviousReleaseFails.build_finding(text), since_wall_s=watch.counted_wall_s)
 
 
 def advise_on_watch(record: ReleasesRecord, wall_s: float, *, is_automatic: bool) -> Iterator[Finding]:
-    """Mention a release that is still being watched.  `is_automatic` is about the time of a flight."""
+    """Mention a release that is still being watched.  `is_automatic`: whether it would roll back during a flight."""
     watch = record.watch
     if watch is None or not is_watched(watch, wall_s):
         return
-    left = humanize_duration(watch.began_wall_s + WATCH_S - wall_s)
-    text = f"the release {watch.release} is new, and is being watched for another {left}. "
+    time_left = humanize_duration(watch.began_wall_s + WATCH_S - wall_s)
+    text = f"the release {watch.release} is new, and is being watched for another {time_left}. "
     if is_automatic:
         text += f"If it gives customers errors, the cluster tries {watch.previous} again"
     else:

@@ -1,7 +1,7 @@
-"""Decides when a steward orders a catch-up.  Pure.
+"""Decides when a steward orders a catch-up: a rollout of the wanted release to the machines that lack it.  Pure.
 
-A machine's report is only a reason to look.  The conductor reads the machines itself, so a false
-report can cause no more than a catch-up that changes nothing, at a limited rate.
+The machines' reports only trigger the order, whose conductor reads their state itself.  So a false report can only
+cause a catch-up that changes nothing, at a limited rate.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -29,7 +29,7 @@ LONGEST_WAIT_S: Final = 1800.0
 _ATTEMPTS_BEFORE_FINDING: Final = 3
 
 MachineReleases = Mapping[str, str | None]
-"""What `name_running_release` says of each machine.  None: it does not report."""
+"""The result of `name_running_release` for each machine, or None for one that doesn't report."""
 
 
 def name_running_release(release: str, worker_states: Iterable[str]) -> str:
@@ -38,7 +38,7 @@ def name_running_release(release: str, worker_states: Iterable[str]) -> str:
 
 
 def find_catch_up_reason(record: ReleasesRecord, releases: MachineReleases) -> str:
-    """Say why a catch-up is needed.  Empty if none is.  It quotes nothing that a machine has said."""
+    """Return why a catch-up is needed, or an empty text.  It never quotes a machine's report."""
     deploys = record.deploys
     if deploys is None:
         return "the cluster has not read the machines' releases" if any(releases.values()) else ""
@@ -60,13 +60,13 @@ def advance_catch_up(
 ) -> ReleasesRecord:
     """Return the record with a catch-up as its open order, if one is due.
 
-    While the same reason lasts, each attempt doubles the wait, also if it has reported no error.
+    While the reason stays the same, each attempt doubles the wait, even if it ended without an error.
     """
     if record.order is not None:
         return record
-    last = record.outcomes[-1] if record.outcomes else None
-    # If the clock was set back, the time counts in the other direction.
-    idle_s = float("inf") if last is None else abs(wall_s - last.wall_s)
+    last_outcome = record.outcomes[-1] if record.outcomes else None
+    # `abs`, because the clock may have been set back.
+    idle_s = float("inf") if last_outcome is None else abs(wall_s - last_outcome.wall_s)
     if idle_s < SETTLE_S:
         return record
     reason = find_catch_up_reason(record, releases)
@@ -74,15 +74,16 @@ def advance_catch_up(
         # A silent machine may be the one that is behind.
         is_settled = None not in releases.values() or idle_s > LONGEST_WAIT_S
         return replace(record, catch_up=None) if is_settled else record
-    count = record.catch_up.count if record.catch_up and record.catch_up.reason == reason else 0
-    if count and idle_s < min(FIRST_WAIT_S * 2 ** min(count - 1, 10), LONGEST_WAIT_S):
+    attempt_count = record.catch_up.count if record.catch_up and record.catch_up.reason == reason else 0
+    backoff_s = min(FIRST_WAIT_S * 2 ** min(attempt_count - 1, 10), LONGEST_WAIT_S)
+    if attempt_count and idle_s < backoff_s:
         return record
     order = ReleaseOrder(OrderRequest(order_id, OrderKind.CATCH_UP, reason=reason), by, wall_s)
-    return replace(record, order=order, catch_up=CatchUpAttempts(reason, count + 1))
+    return replace(record, order=order, catch_up=CatchUpAttempts(reason, attempt_count + 1))
 
 
 def check_catch_up(facts: HealthFacts) -> Iterator[Finding]:
-    """Tell of catch-ups that don't help.  Anybody may read a finding, so it has only the code of their error."""
+    """Report catch-ups that don't help.  Anybody may read a finding, so it has only their error's code."""
     record = facts.evidence.releases
     if record is None or record.catch_up is None:
         return

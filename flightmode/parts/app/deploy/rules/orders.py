@@ -1,4 +1,7 @@
-"""Decides who may order what, and opens and closes the orders in the record.  Pure."""
+"""Decides who may give which order and when, and opens and closes the orders in the record.  Pure.
+
+At most one order is open.  Any order interrupts a catch-up.  Only the owner's rollback interrupts any other.
+"""
 
 import re
 from collections.abc import Collection
@@ -37,7 +40,7 @@ DIGEST: Final = r"[0-9a-f]{64}"
 _ORDER_ID: Final = r"[0-9A-Za-z][0-9A-Za-z_-]{0,63}"
 _FILE_PATH: Final = r"(/[0-9A-Za-z_@][0-9A-Za-z_@.-]*)+"
 _KEPT_CATCH_UPS: Final = 2
-_WAYS_BACK: Final = (OrderKind.ROLLBACK, OrderKind.TRIAL)
+_ROLLBACK_KINDS: Final = (OrderKind.ROLLBACK, OrderKind.TRIAL)
 _HELP: Final = "flightmode deploy --help"
 
 
@@ -48,7 +51,7 @@ class Orderer(Enum):
     CI = "CI"
     DEPUTY = "a deputy"
     TOKEN = "the token"
-    """It is older than these orders, and has never allowed its holder to run new code."""
+    """The API token has never allowed its holder to run new code, so it can't deploy."""
 
 
 _ALLOWED_KINDS: Final = {
@@ -70,7 +73,7 @@ class OrderTargets:
 
 @dataclass(frozen=True, slots=True)
 class ClusterActivity:
-    """What else goes on in the cluster."""
+    """The other operations that are under way in the cluster."""
 
     flying: str = ""
     """The person who is flying."""
@@ -78,6 +81,9 @@ class ClusterActivity:
     has_major_upgrade: bool = False
     has_command: bool = False
     """Whether a command such as `provision` is changing the machines over SSH."""
+
+
+# ------------------------------------------------------------------------- accepting an order
 
 
 def require_permission(request: OrderRequest, orderer: Orderer) -> None:
@@ -91,7 +97,7 @@ def require_permission(request: OrderRequest, orderer: Orderer) -> None:
 
 
 def validate_order(order: ReleaseOrder, targets: OrderTargets) -> None:
-    """Raise RequestWrong unless each field fits the order's kind.  Some of them get into root's commands."""
+    """Raise RequestWrong unless each field fits the order's kind.  Some fields end up in commands that root runs."""
     request = order.request
     _require_match("id", request.id, _ORDER_ID, "up to 64 letters, digits and hyphens")
     _require_empty(request.kind, reason=request.reason)
@@ -163,11 +169,14 @@ def require_right_time(request: OrderRequest, orderer: Orderer, activity: Cluste
         raise DrillInProgress(
             "the deploy was refused: a drill is running. Wait for it, or type `flightmode drill --abort`"
         )
-    # A deputy is there for the flight.
+    # A deputy's job is to act during the flight.
     is_exempt = orderer is Orderer.DEPUTY or request.kind is OrderKind.RESTART or request.during_flight
     if activity.flying and not is_exempt:
         text = f"{activity.flying} is flying, so nobody could help if this goes wrong"
         raise RequestWrong(f"{text}: wait for the landing, or add --during-flight", hint="flightmode land")
+
+
+# ------------------------------------------------------------------------- opening an order
 
 
 def open_order(record: ReleasesRecord, order: ReleaseOrder, orderer: Orderer) -> ReleasesRecord:
@@ -184,10 +193,10 @@ def open_order(record: ReleasesRecord, order: ReleaseOrder, orderer: Orderer) ->
 
 
 def gives_way(running: ReleaseOrder, request: OrderRequest, orderer: Orderer) -> bool:
-    """Whether this request ends the open order.
+    """Whether this request interrupts the open order.
 
-    A catch-up may be failing again and again, and any order may be the repair.  The steward orders another one
-    afterwards, if a machine still needs it.  No order may keep the owner from going back.
+    A catch-up may be failing repeatedly, and any order may be the repair.  The steward orders another catch-up
+    afterwards, if a machine still needs it.  And no order may keep the owner from rolling back.
     """
     if running.request.kind is OrderKind.CATCH_UP:
         return True
@@ -195,65 +204,26 @@ def gives_way(running: ReleaseOrder, request: OrderRequest, orderer: Orderer) ->
         return False
     if running.request.kind in (OrderKind.DEPLOY, OrderKind.RESTART):
         return True
-    # That order goes back already, but it may be waiting for a machine.
+    # The open order is a rollback too, but it may be waiting for a machine that this one leaves out.
     return not set(request.without) <= set(running.request.without)
 
 
 def aim_rollback(record: ReleasesRecord, request: OrderRequest) -> OrderRequest:
-    """Keep a rollback that meets an open order from going further back than that order's start or aim."""
+    """Choose the release of a rollback that interrupts an open order, so that it doesn't go back too far.
+
+    It keeps the target of a rollback or a trial.  For a deploy or a restart, it chooses the release from before that.
+    """
     running = record.order
     if request.kind is not OrderKind.ROLLBACK or running is None or running.request.kind is OrderKind.CATCH_UP:
         return request
-    if running.request.kind in (OrderKind.ROLLBACK, OrderKind.TRIAL):
+    if running.request.kind in _ROLLBACK_KINDS:
         return replace(request, release=running.request.release, gives_up=running.request.gives_up)
     wanted = "" if record.deploys is None else record.deploys.good
     return replace(request, release=running.previous if running.has_begun else wanted, gives_up=True)
 
 
-def may_have_trial(record: ReleasesRecord, wall_s: float) -> bool:
-    """Whether the wanted release is being watched, and no change is open or unfinished."""
-    if record.order is not None and record.order.request.kind is not OrderKind.CATCH_UP:
-        return False
-    if record.watch is None or record.deploys is None or record.deploys.target not in ("", record.deploys.good):
-        return False
-    return record.watch.release == record.deploys.good and is_watched(record.watch, wall_s)
-
-
-def open_trial(record: ReleasesRecord, reason: str, *, order_id: str, by: str, wall_s: float) -> ReleasesRecord:
-    """Order the one trial of the watched release.  `may_have_trial` must hold."""
-    assert record.watch is not None
-    request = OrderRequest(order_id, OrderKind.TRIAL, record.watch.previous, reason=reason)
-    tried = replace(record, watch=replace(record.watch, has_tried=True))
-    return _replace_order(watch_return(tried, record.watch, wall_s), ReleaseOrder(request, by, wall_s))
-
-
-def watch_return(record: ReleasesRecord, watch: ReleaseWatch, wall_s: float) -> ReleasesRecord:
-    """Prepare to watch the previous release.  If that is known to fail already, a failed repair keeps the alarm."""
-    known = record.return_watch
-    if known is not None and known.harm and known.previous == watch.previous:
-        return record
-    return replace(record, return_watch=begin_return_watch(watch, wall_s))
-
-
-def has_unfinished_trial(record: ReleasesRecord, deploys: DeployRecord) -> bool:
-    """Whether the open change in `deploys` is that of a trial which has failed, and which no person has taken over."""
-    kinds = [outcome.order.request.kind for outcome in record.outcomes if outcome.order.request.kind in _WAYS_BACK]
-    if kinds[-1:] != [OrderKind.TRIAL] or record.watch is None or not record.watch.has_tried:
-        return False
-    is_way_back = (deploys.good, deploys.target) == (record.watch.release, record.watch.previous)
-    return deploys.is_rollback and is_way_back
-
-
-def close_trial(record: ReleasesRecord, deploys: DeployRecord) -> DeployRecord:
-    """End an unfinished trial's change.  The previous release is wanted only if it was seen to do better."""
-    verdict = None if record.watch is None else record.watch.verdict
-    history = deploys.history
-    if verdict is not None and verdict.is_better:
-        history = history[: history.index(deploys.target) + 1]
-    return replace(deploys, history=history, target="", is_rollback=False, attempt="")
-
-
 def _replace_order(record: ReleasesRecord, order: ReleaseOrder) -> ReleasesRecord:
+    """Make this the open order, and close any other with an error."""
     running = record.order
     if running is not None:
         text = f"the {running.request.kind} has given way to a {order.request.kind}, which {order.by} has ordered"
@@ -298,33 +268,7 @@ def describe_order(record: ReleasesRecord) -> str:
     return f"{request.kind}{origin}{destination}"
 
 
-def hide_settings(record: ReleasesRecord) -> ReleasesRecord:
-    """Return the record without the owner's commands and digests, which may contain or betray a password."""
-    order = None if record.order is None else _drop_settings(record.order)
-    return replace(record, order=order, settings={}, provisioned={})
-
-
-def hide_output(record: ReleasesRecord) -> ReleasesRecord:
-    """Return the record without what the application has printed, which may be its data or its secrets."""
-    return replace(record, outcomes=tuple(map(_drop_output, record.outcomes)))
-
-
-def _drop_output(outcome: OrderOutcome) -> OrderOutcome:
-    result = None if outcome.result is None else replace(outcome.result, warnings=())
-    error = None if outcome.error is None else OrderError(outcome.error.code, summarize_error(outcome.error))
-    return replace(outcome, result=result, error=error)
-
-
-def summarize_error(error: OrderError) -> str:
-    """Say what has failed, without a machine's output.  That follows the first line, or the cause's colon."""
-    first_line = error.message.partition("\n")[0]
-    if error.code in (BuildFailed.code, MigrationFailed.code):
-        return first_line.partition(":")[0]
-    return first_line.removesuffix(":")
-
-
-def _drop_settings(order: ReleaseOrder) -> ReleaseOrder:
-    return replace(order, request=replace(order.request, settings={}, owner_files=None))
+# ------------------------------------------------------------------------- closing an order
 
 
 def fail_order(record: ReleasesRecord, failure: FlightmodeError, wall_s: float) -> ReleasesRecord:
@@ -349,7 +293,7 @@ def end_order(record: ReleasesRecord, outcome: OrderOutcome) -> ReleasesRecord:
 
 
 def _trim_outcomes(outcomes: tuple[OrderOutcome, ...]) -> tuple[OrderOutcome, ...]:
-    """Drop the oldest ones.  Catch-ups take only a few places, and the last trial always keeps its own."""
+    """Drop the oldest outcomes.  Keep only a few catch-ups, and always the last trial."""
     catch_ups = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.CATCH_UP]
     trials = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.TRIAL]
     kept = [outcome for outcome in outcomes if outcome not in catch_ups[:-_KEPT_CATCH_UPS]]
@@ -359,6 +303,7 @@ def _trim_outcomes(outcomes: tuple[OrderOutcome, ...]) -> tuple[OrderOutcome, ..
 
 
 def _find_deployed_release(record: ReleasesRecord, ended: OrderRequest) -> str | None:
+    """Return the new value of `record.deployed`, after this order has ended."""
     if record.deploys is None:
         return record.deployed
     if ended.kind is OrderKind.DEPLOY and ended.release == record.deploys.good:
@@ -367,3 +312,83 @@ def _find_deployed_release(record: ReleasesRecord, ended: OrderRequest) -> str |
         return record.deployed
     # This was the first order to read the machines, as after an upgrade.
     return "" if ended.kind is OrderKind.ROLLBACK else record.deploys.good
+
+
+# ------------------------------------------------------------------------- trials
+
+
+def may_have_trial(record: ReleasesRecord, wall_s: float) -> bool:
+    """Whether the wanted release is being watched, and no change is open or unfinished."""
+    if record.order is not None and record.order.request.kind is not OrderKind.CATCH_UP:
+        return False
+    if record.watch is None or record.deploys is None or record.deploys.target not in ("", record.deploys.good):
+        return False
+    return record.watch.release == record.deploys.good and is_watched(record.watch, wall_s)
+
+
+def open_trial(record: ReleasesRecord, reason: str, *, order_id: str, by: str, wall_s: float) -> ReleasesRecord:
+    """Order the one trial of the watched release.  `may_have_trial` must hold."""
+    assert record.watch is not None
+    request = OrderRequest(order_id, OrderKind.TRIAL, record.watch.previous, reason=reason)
+    tried = replace(record, watch=replace(record.watch, has_tried=True))
+    return _replace_order(watch_return(tried, record.watch, wall_s), ReleaseOrder(request, by, wall_s))
+
+
+def watch_return(record: ReleasesRecord, watch: ReleaseWatch, wall_s: float) -> ReleasesRecord:
+    """Prepare to watch the previous release.  If that is known to fail, keep the watch and so its alarm."""
+    existing_watch = record.return_watch
+    if existing_watch is not None and existing_watch.harm and existing_watch.previous == watch.previous:
+        return record
+    return replace(record, return_watch=begin_return_watch(watch, wall_s))
+
+
+def has_unfinished_trial(record: ReleasesRecord, deploys: DeployRecord) -> bool:
+    """Whether an interrupted trial has left the open change in `deploys`, and no rollback has taken it over."""
+    rollback_kinds = [
+        outcome.order.request.kind for outcome in record.outcomes if outcome.order.request.kind in _ROLLBACK_KINDS
+    ]
+    if rollback_kinds[-1:] != [OrderKind.TRIAL] or record.watch is None or not record.watch.has_tried:
+        return False
+    is_trial_change = (deploys.good, deploys.target) == (record.watch.release, record.watch.previous)
+    return deploys.is_rollback and is_trial_change
+
+
+def close_trial(record: ReleasesRecord, deploys: DeployRecord) -> DeployRecord:
+    """End an unfinished trial's change.  The previous release is wanted only if it was seen to do better."""
+    verdict = None if record.watch is None else record.watch.verdict
+    history = deploys.history
+    if verdict is not None and verdict.is_better:
+        history = history[: history.index(deploys.target) + 1]
+    return replace(deploys, history=history, target="", is_rollback=False, attempt="")
+
+
+# ------------------------------------------------------------------------- redacting the record
+
+
+def hide_settings(record: ReleasesRecord) -> ReleasesRecord:
+    """Return the record without the owner's commands and digests, which may reveal a password."""
+    order = None if record.order is None else _drop_settings(record.order)
+    return replace(record, order=order, settings={}, provisioned={})
+
+
+def _drop_settings(order: ReleaseOrder) -> ReleaseOrder:
+    return replace(order, request=replace(order.request, settings={}, owner_files=None))
+
+
+def hide_output(record: ReleasesRecord) -> ReleasesRecord:
+    """Return the record without what the application has printed, which may be its data or its secrets."""
+    return replace(record, outcomes=tuple(map(_drop_output, record.outcomes)))
+
+
+def _drop_output(outcome: OrderOutcome) -> OrderOutcome:
+    result = None if outcome.result is None else replace(outcome.result, warnings=())
+    error = None if outcome.error is None else OrderError(outcome.error.code, summarize_error(outcome.error))
+    return replace(outcome, result=result, error=error)
+
+
+def summarize_error(error: OrderError) -> str:
+    """Return what has failed, without a machine's output: the first line, or its text before the cause."""
+    first_line = error.message.partition("\n")[0]
+    if error.code in (BuildFailed.code, MigrationFailed.code):
+        return first_line.partition(":")[0]
+    return first_line.removesuffix(":")

@@ -1,6 +1,12 @@
-"""Compares what customers get on each page with what they got before, or get from another machine.
+"""Compares the errors of each page with those of an earlier time, or of another machine.  Pure.
 
-A sum over all requests would not do: one fast bot on a broken page outweighs all customers.
+A sum over all requests would not do, because one fast bot on a broken page outweighs all customers.  The entries
+report no paths and no addresses.  A page is a hash, and all but the busiest count as one (`OTHER_PAGES`).  Clients
+are hashed into 32 groups, which is enough to tell one client from many.
+
+A page is *suspect* if its share of errors has risen by at least 20 percentage points, unless only one or two clients
+get them while it works for as many others.  Suspect pages are *harm* if one has ten errors, and either fails for five
+clients or was busy before.  So are errors of eight clients that are spread over many quiet pages.
 """
 
 from collections import defaultdict
@@ -21,7 +27,7 @@ from flightmode.model.web.page_answers import (
 from flightmode.parts.entry.state.rules.overview import REPORT_FRESH_S
 
 ENOUGH_ERRORS: Final = 10
-"""Fewer prove nothing."""
+"""Fewer errors on a page prove nothing."""
 NOTHING: Final = AnswerCounts()
 _CLEAR_RISE: Final = 0.2
 _FEW_CLIENTS: Final = 2
@@ -29,9 +35,9 @@ _FEW_CLIENTS: Final = 2
 _MANY_CLIENTS: Final = 5
 _CROWD: Final = 8
 _NEW_ERRORS: Final = 3
-"""This many errors that only the previous release has are no chance."""
+"""This many errors that only the previous release has are no coincidence."""
 _ENOUGH_SPARED: Final = 6
-"""It is no chance if this many expected errors don't come."""
+"""It is no coincidence if this many expected errors don't occur."""
 _CLEARLY_FEWER: Final = 4
 """If both releases fail, the previous one must cause this many times fewer errors."""
 _BUSY_ANSWERS: Final = 10
@@ -39,8 +45,9 @@ _MOST_GROWTH: Final = 30
 """If a few clients get this many errors for each good answer of the minute before, they are new to the page."""
 
 Tally = Mapping[int, AnswerCounts]
-"""By page."""
+"""The counts of each page."""
 Baseline = Mapping[int, PageBaseline]
+"""How each page did at the time that it is compared with."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,16 +62,17 @@ class Harm:
 
 
 def list_fresh_entries(overview: EntryOverview) -> list[LatestEntryReport]:
-    return [heard for heard in overview.entries if heard.ago_s <= REPORT_FRESH_S and heard.report.is_running]
+    """Return the running entries whose report is recent."""
+    return [entry for entry in overview.entries if entry.ago_s <= REPORT_FRESH_S and entry.report.is_running]
 
 
-def _list_pages(heard: LatestEntryReport) -> tuple[PageAnswers, ...]:
-    answers = heard.report.answers
+def _list_pages(entry: LatestEntryReport) -> tuple[PageAnswers, ...]:
+    answers = entry.report.answers
     return () if answers is None else answers.pages[: MOST_PAGES + 1]
 
 
 def _is_plausible(counts: AnswerCounts) -> bool:
-    """A machine may lie, and its numbers must not break the arithmetic."""
+    """Whether the numbers are in range.  A machine may lie, and that must not break the arithmetic."""
     numbers = (counts.good, counts.errors, counts.served_groups, counts.failed_groups, counts.failed_slices)
     return all(0 <= number < 1 << CLIENT_GROUPS for number in (*numbers, counts.heaviest_errors))
 
@@ -73,28 +81,28 @@ def _list_plausible(page: PageAnswers) -> Iterator[MachineAnswers]:
     return (row for row in page.machines if _is_plausible(row.minute) and _is_plausible(row.latest or NOTHING))
 
 
-def list_answers(heard: LatestEntryReport) -> Iterator[tuple[int, MachineAnswers]]:
+def list_answers(entry: LatestEntryReport) -> Iterator[tuple[int, MachineAnswers]]:
     """Yield what one entry reports, each with its page."""
-    return ((page.page, row) for page in _list_pages(heard) for row in _list_plausible(page))
+    return ((page.page, row) for page in _list_pages(entry) for row in _list_plausible(page))
 
 
 def tally_minute(entries: Iterable[LatestEntryReport], machines: Container[str]) -> Tally:
     """Sum up the last minute's answers of these machines."""
     tally: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
-    for heard in entries:
-        for page, row in list_answers(heard):
+    for entry in entries:
+        for page, row in list_answers(entry):
             if row.machine in machines:
                 tally[page] += row.minute
     return dict(tally)
 
 
 def read_baseline(overview: EntryOverview) -> Baseline:
-    """Return how each page does now.  An entry's share of errors weighs as much as its answers."""
+    """Return how each page does now.  The entries' shares of errors are weighted by their numbers of answers."""
     good: dict[int, int] = defaultdict(int)
     weights: dict[int, int] = defaultdict(int)
     errors: dict[int, float] = defaultdict(float)
-    for heard in list_fresh_entries(overview):
-        for page in _list_pages(heard):
+    for entry in list_fresh_entries(overview):
+        for page in _list_pages(entry):
             if 0 <= page.usual_error_share <= 1 and 0 <= page.page < 1 << 32:
                 minute = sum((row.minute for row in _list_plausible(page)), NOTHING)
                 good[page.page] += minute.good
@@ -110,12 +118,12 @@ def sum_pages(tally: Tally, pages: Iterable[int]) -> AnswerCounts:
 # ------------------------------------------------------------------------- worse than before
 
 
-def _is_one_clients_trouble(counts: AnswerCounts) -> bool:
+def _fails_only_for_few_clients(counts: AnswerCounts) -> bool:
     """Whether one or two clients get nearly all errors, while the page works for at least as many others."""
-    failing = counts.failed_groups.bit_count()
-    if (counts.served_groups & ~counts.failed_groups).bit_count() < failing:
+    failing_clients = counts.failed_groups.bit_count()
+    if (counts.served_groups & ~counts.failed_groups).bit_count() < failing_clients:
         return False
-    return failing <= _FEW_CLIENTS or counts.errors - counts.heaviest_errors < counts.good / 10
+    return failing_clients <= _FEW_CLIENTS or counts.errors - counts.heaviest_errors < counts.good / 10
 
 
 def list_suspect_pages(tally: Tally, baseline: Baseline) -> dict[int, AnswerCounts]:
@@ -123,7 +131,7 @@ def list_suspect_pages(tally: Tally, baseline: Baseline) -> dict[int, AnswerCoun
     suspects = {}
     for page, counts in tally.items():
         earlier_share = baseline[page].error_share if page in baseline else 0.0
-        if counts.error_share >= 1.5 * earlier_share + _CLEAR_RISE and not _is_one_clients_trouble(counts):
+        if counts.error_share >= 1.5 * earlier_share + _CLEAR_RISE and not _fails_only_for_few_clients(counts):
             suspects[page] = counts
     return suspects
 
@@ -144,7 +152,7 @@ def find_harmed_pages(tally: Tally, baseline: Baseline) -> Harm | None:
     broken = frozenset(page for page, counts in suspects.items() if _is_broken(page, counts, baseline))
     if broken:
         return Harm(broken, sum_pages(tally, broken))
-    # The errors may be spread over many quiet pages.  There, a client that insists counts only twice.
+    # The errors may be spread over many quiet pages.  On each, count at most two errors per client.
     spread = sum_pages(tally, suspects)
     errors = sum(min(counts.errors, 2 * counts.failed_groups.bit_count()) for counts in suspects.values())
     is_large = errors >= max(ENOUGH_ERRORS, _CLEAR_RISE * sum_pages(tally, tally).good)
@@ -182,7 +190,7 @@ def find_newly_failing_pages(tally: Tally, reference: Tally) -> frozenset[int]:
     pages = frozenset(page for page, counts in doubtful if counts.error_share >= 0.5 or counts.errors >= ENOUGH_ERRORS)
     if sum_pages(tally, pages).errors >= _NEW_ERRORS:
         return pages
-    # A quiet page is counted with many that work, so its errors are a small share.  Stray errors are on all pages.
+    # A broken quiet page is counted with many that work, so compare its small share with the usual stray errors.
     quiet = tally.get(OTHER_PAGES, NOTHING)
     failing = list_suspect_pages(reference, {})
     usual = sum_pages(reference, reference.keys() - failing.keys())
@@ -194,7 +202,7 @@ def find_newly_failing_pages(tally: Tally, reference: Tally) -> frozenset[int]:
 def is_lesser_harm(previous: Tally, new: Tally, demand: Tally) -> bool:
     """Whether the pages that fail with the previous release cost clearly fewer errors than those of the new one.
 
-    The machines may have unequal shares of the customers, so each page weighs as much as it has requests in `demand`.
+    The machines may have unequal shares of the customers, so each page is weighted by its requests in `demand`.
     """
 
     def estimate_errors(failing: Tally) -> float:
@@ -204,7 +212,7 @@ def is_lesser_harm(previous: Tally, new: Tally, demand: Tally) -> bool:
 
 
 def find_lost_pages(tally: Tally, baseline: Baseline) -> frozenset[int]:
-    """Return the pages that fail in a sum over minutes, and were not known to fail in the baseline."""
+    """Return the pages that fail in a tally of several minutes, and were not known to fail in the baseline."""
     served_groups = sum_pages(tally, tally).served_groups
 
     def hits_customers(counts: AnswerCounts) -> bool:
@@ -219,7 +227,7 @@ def find_lost_pages(tally: Tally, baseline: Baseline) -> frozenset[int]:
             lost.add(page)
     if lost:
         return frozenset(lost)
-    # As in `find_newly_failing_pages`.  But this is asked every minute, so chance needs a wider margin.
+    # As in `find_newly_failing_pages`.  The margin is wider, because this test is repeated every minute.
     quiet = tally.get(OTHER_PAGES, NOTHING)
     usual = sum_pages(tally, tally.keys() - list_suspect_pages(tally, {}).keys() - {OTHER_PAGES})
     earlier_share = baseline[OTHER_PAGES].error_share if OTHER_PAGES in baseline else 0.0

@@ -1,6 +1,7 @@
-"""Finds the pages on which the previous release fails, after the cluster has gone back to it.  Pure.
+"""Finds the pages on which the previous release fails, after an automatic rollback to it.  Pure.
 
-A comparison lasts seconds, and an entry remembers a minute.  A quiet page shows only in a longer sum.
+A quiet page may get no request in the seconds of a comparison, or in the minute that an entry reports.  So the
+record adds up these minutes for half an hour.
 """
 
 from collections import defaultdict
@@ -24,7 +25,7 @@ _KEPT_PAGES: Final = 2 * MOST_PAGES
 
 
 def is_minute_due(record: ReleasesRecord, wall_s: float) -> bool:
-    """Whether the entries' last minute is not yet counted, and began after the cluster had gone back."""
+    """Whether the entries' last minute is not yet counted, and began after the rollback had ended."""
     watch = record.return_watch
     if watch is None or watch.harm or abs(wall_s - watch.began_wall_s) >= WATCH_S:
         return False
@@ -36,25 +37,25 @@ def is_minute_due(record: ReleasesRecord, wall_s: float) -> bool:
     return min(abs(wall_s - watch.counted_wall_s), abs(wall_s - changed_wall_s)) >= _MINUTE_S
 
 
-def _load_counts(stored: PageCounts) -> AnswerCounts:
-    return AnswerCounts(stored.good, stored.errors, stored.served_groups, stored.failed_groups)
-
-
-def _store_counts(page: int, counts: AnswerCounts) -> PageCounts:
-    return PageCounts(page, counts.good, counts.errors, counts.served_groups, counts.failed_groups)
-
-
 def count_minute(watch: ReturnWatch, overview: EntryOverview, wall_s: float) -> ReturnWatch:
-    """Add the entries' last minute, and say which pages fail if the sum shows that."""
+    """Add the entries' last minute to the watch, and set its `harm` if the sum shows failing pages."""
     tally: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
     for page_counts in watch.pages:
         tally[page_counts.page] = _load_counts(page_counts)
     machines = [machine.name for machine in overview.site.machines]
     for page, counts in tally_minute(list_fresh_entries(overview), machines).items():
         tally[page] += counts
-    if lost := find_lost_pages(tally, {page.page: page for page in watch.baseline}):
-        harm = describe_harm(lost, sum_pages(tally, lost))
+    if failing_pages := find_lost_pages(tally, {page.page: page for page in watch.baseline}):
+        harm = describe_harm(failing_pages, sum_pages(tally, failing_pages))
         return replace(watch, counted_wall_s=wall_s, harm=harm, baseline=(), pages=())
     ranked = sorted(tally, key=lambda page: (-tally[page].errors, -tally[page].good))
     pages = tuple(_store_counts(page, tally[page]) for page in ranked[:_KEPT_PAGES])
     return replace(watch, counted_wall_s=wall_s, pages=pages)
+
+
+def _load_counts(stored: PageCounts) -> AnswerCounts:
+    return AnswerCounts(stored.good, stored.errors, stored.served_groups, stored.failed_groups)
+
+
+def _store_counts(page: int, counts: AnswerCounts) -> PageCounts:
+    return PageCounts(page, counts.good, counts.errors, counts.served_groups, counts.failed_groups)

@@ -1,10 +1,10 @@
-"""Decides whether customers' errors speak against a release.  docs/explanation/bad-releases.md has the reasons.
+"""Decides whether a release is the cause of customers' errors.  Pure.
 
-There are three questions:
+It answers three questions:
 
 - During a deploy: do the machines with the new release clearly do worse?  `SwitchObservation.judge_deploy`.
 - For half an hour after it: is there a reason for a trial?  `find_trial_reason`.
-- During the trial: does the machine that went back clearly do better?  `SwitchObservation.judge_trial`.
+- During the trial: does the machine that was rolled back clearly do better?  `SwitchObservation.judge_trial`.
 """
 
 from collections import defaultdict
@@ -13,8 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from flightmode.health.reported_facts import DependencyState
-from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, TrialVerdict
-from flightmode.model.app.release_watch import is_watched as is_watched
+from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, TrialVerdict, is_watched
 from flightmode.model.monitoring.status import Status
 from flightmode.model.text.plural import format_count
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
@@ -48,10 +47,12 @@ _LASTING_SLICES: Final = 6
 """Half of a minute.  A restart or a failover of the cache is over sooner."""
 _QUIET_ANSWERS: Final = 30
 """With fewer in a minute, a deploy would have to wait too long for evidence."""
-_GLANCE_S: Final = 2.0
 _LASTING_S: Final = 5
 """In a deploy, errors must come in this many different seconds.  A server that warms up has fewer."""
-_LONGEST_DOUBT_S: Final = 20.0
+_SHORTEST_CANARY_S: Final = 2.0
+"""How long a deploy watches a machine that has no suspect page."""
+_LONGEST_CANARY_S: Final = 20.0
+"""How long it watches one that has."""
 _SHORTEST_TRIAL_S: Final = 30.0
 """The old release needs time to show the pages that fail with the new schema."""
 _LONGEST_TRIAL_S: Final = 90.0
@@ -60,7 +61,7 @@ _NO_HARM: Final = TrialVerdict(False, "")
 
 
 def is_rollback_automatic(config: Config, *, is_flying: bool) -> bool:
-    """Whether a bad release goes back without a person."""
+    """Whether the cluster rolls back a bad release by itself."""
     # Imported here, because the agent needs only the rest of this module.
     from flightmode.first_aid.choose_remedies import is_first_aid_automatic
 
@@ -79,14 +80,14 @@ def order_by_customers(
         entries = list_fresh_entries(overview)
         return sorted(machines, key=lambda name: -sum_pages(tally_minute(entries, (name,)), harm.pages).errors)
     answers = {name: _count_entry_answers(overview, (name,)) for name in machines}
-    most = max(answers.values(), default=0)
-    return sorted(machines, key=lambda name: most >= ENOUGH_ERRORS and answers[name] < most / 4)
+    most_answers = max(answers.values(), default=0)
+    return sorted(machines, key=lambda name: most_answers >= ENOUGH_ERRORS and answers[name] < most_answers / 4)
 
 
 def _count_entry_answers(overview: EntryOverview, machines: Collection[str]) -> int:
     """Count a minute's good answers at these machines' entries, which prefer their own application."""
-    entries = (heard for heard in list_fresh_entries(overview) if heard.report.machine in machines)
-    return sum(row.minute.good for heard in entries for _, row in list_answers(heard))
+    entries = (entry for entry in list_fresh_entries(overview) if entry.report.machine in machines)
+    return sum(row.minute.good for entry in entries for _, row in list_answers(entry))
 
 
 def _list_machines(overview: EntryOverview) -> list[str]:
@@ -138,24 +139,19 @@ def _find_harm_since(watch: ReleaseWatch, overview: EntryOverview) -> Harm | Non
 
 
 def _does_another_machine_work(overview: EntryOverview, harm: Harm) -> bool:
-    """Whether one machine serves what fails on others.  All have the same release, so that is not the cause."""
+    """Whether one machine serves the pages that fail on another.  Then their common release isn't the cause."""
     entries = list_fresh_entries(overview)
     tallies = [tally_minute(entries, (machine,)) for machine in _list_machines(overview)]
-    sickest = max(tallies, key=lambda tally: sum_pages(tally, harm.pages).errors)
+    worst_tally = max(tallies, key=lambda tally: sum_pages(tally, harm.pages).errors)
     # The other machines may have had few requests for the harmed pages alone.
-    failing_pages = harm.pages.union(list_suspect_pages(sickest, {}))
-    for tally in tallies:
-        counts = sum_pages(tally, failing_pages)
-        if (
-            counts.good >= _COMPARABLE_ANSWERS
-            and counts.error_share < sum_pages(sickest, failing_pages).error_share / 4
-        ):
-            return True
-    return False
+    failing_pages = harm.pages.union(list_suspect_pages(worst_tally, {}))
+    worst_share = sum_pages(worst_tally, failing_pages).error_share
+    machine_counts = (sum_pages(tally, failing_pages) for tally in tallies)
+    return any(counts.good >= _COMPARABLE_ANSWERS and counts.error_share < worst_share / 4 for counts in machine_counts)
 
 
 def describe_lasting_harm(watch: ReleaseWatch, overview: EntryOverview) -> str:
-    """Say which errors have come with the release and go on.  Empty if there are none."""
+    """Describe the errors that began with the release and still continue.  Empty if there are none."""
     harm = _find_harm_since(watch, overview)
     if harm is None or harm.counts.failed_slices.bit_count() < _LASTING_SLICES:
         return ""
@@ -176,7 +172,7 @@ def find_trial_reason(
     wall_s: float,
     dependencies: Iterable[DependencyState] = (),
 ) -> str:
-    """Return why one machine should go back now.  Empty if none should."""
+    """Return why one machine should be rolled back now.  Empty if none should."""
     if watch is None or not is_watched(watch, wall_s) or has_other_cause(status, wall_s, dependencies):
         return ""
     return describe_lasting_harm(watch, overview)
@@ -186,9 +182,9 @@ def find_trial_reason(
 
 
 class SwitchObservation:
-    """What customers have got since the machines `changed` began to serve another release.
+    """The responses since the machines `changed` began to serve another release.
 
-    `before` is an overview whose last minute shows the time before that.  Each judgement is None while it is too early.
+    `before` is an overview of the minute before that.  The `judge_` methods return None while it is too early to tell.
     """
 
     def __init__(self, changed: Sequence[str], others: Sequence[str], before: EntryOverview) -> None:
@@ -201,23 +197,23 @@ class SwitchObservation:
         self._on_others: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
 
     def add_overview(self, overview: EntryOverview, elapsed_s: float) -> None:
-        """Add each entry's latest look, if that is new and began after the switch."""
+        """Add each entry's latest sample of its counters, if that is new and began after the switch."""
         self._latest = overview
-        for heard in list_fresh_entries(overview):
-            answers = heard.report.answers
-            if answers is None or self._looks.get(heard.report.machine) == answers.look:
+        for entry in list_fresh_entries(overview):
+            answers = entry.report.answers
+            if answers is None or self._looks.get(entry.report.machine) == answers.look:
                 continue
-            self._looks[heard.report.machine] = answers.look
-            if heard.ago_s + answers.latest_s > elapsed_s:
+            self._looks[entry.report.machine] = answers.look
+            if entry.ago_s + answers.latest_s > elapsed_s:
                 continue
-            for page, row in list_answers(heard):
+            for page, row in list_answers(entry):
                 if row.latest is not None and row.machine in self._changed:
                     self._on_changed[page] += row.latest.mark_slice(int(elapsed_s))
                 elif row.latest is not None and row.machine in self._others:
                     self._on_others[page] += row.latest
 
     def judge_deploy(self, elapsed_s: float) -> TrialVerdict | None:
-        """Return whether the previous release clearly does better.  Nothing was seen if the new one does no harm."""
+        """Return whether the previous release clearly does better.  `seen` is empty if the new one does no harm."""
         if _count_entry_answers(self._before, self._changed) < _QUIET_ANSWERS:
             return _NO_HARM
         baseline = dict(read_baseline(self._before))
@@ -227,7 +223,7 @@ class SwitchObservation:
         harm = find_harmed_pages(self._on_changed, baseline)
         if harm is not None and harm.counts.failed_slices.bit_count() >= _LASTING_S:
             return self._weigh_deploy(harm, elapsed_s)
-        patience_s = _LONGEST_DOUBT_S if list_suspect_pages(self._on_changed, baseline) else _GLANCE_S
+        patience_s = _LONGEST_CANARY_S if list_suspect_pages(self._on_changed, baseline) else _SHORTEST_CANARY_S
         return None if elapsed_s < patience_s else _NO_HARM
 
     def _weigh_deploy(self, harm: Harm, elapsed_s: float) -> TrialVerdict | None:
@@ -243,8 +239,8 @@ class SwitchObservation:
         if not is_lesser_harm(broken, on_new, demand):
             errors = describe_harm(broken, sum_pages(broken, broken))
             return TrialVerdict(False, f"{seen}. But with the previous release on {', '.join(self._others)}, {errors}")
-        is_open = not is_lesser_harm(list_doubtful_pages(on_previous, reference), on_new, demand)
-        return None if is_open and elapsed_s < _LONGEST_DOUBT_S else TrialVerdict(True, seen)
+        is_undecided = not is_lesser_harm(list_doubtful_pages(on_previous, reference), on_new, demand)
+        return None if is_undecided and elapsed_s < _LONGEST_CANARY_S else TrialVerdict(True, seen)
 
     def _tally_since_migration(self) -> Tally:
         """Return the other machines' last minute, which includes the switch, when they had all customers.
@@ -267,15 +263,17 @@ class SwitchObservation:
         broken = _select_pages(self._on_changed, find_newly_failing_pages(self._on_changed, reference))
         healed = _select_pages(reference, find_healed_pages(self._on_changed, reference))
         if broken and not is_lesser_harm(broken, healed, self._tally_demand()):
-            seen = self._compare(frozenset(broken))
+            seen = self._describe_comparison(frozenset(broken))
             return TrialVerdict(False, f"the previous release fails on other pages: {seen}")
         if pages := find_healed_pages(self._on_others, before):
-            return TrialVerdict(False, f"the errors have also ended with the new release: {self._compare(pages)}")
+            return TrialVerdict(
+                False, f"the errors have also ended with the new release: {self._describe_comparison(pages)}"
+            )
         if healed:
             if elapsed_s < _LONGEST_TRIAL_S and has_untried_pages(self._on_changed, reference):
                 return None
             cost = f", but elsewhere {describe_harm(broken, sum_pages(broken, broken))}" if broken else ""
-            return TrialVerdict(True, self._compare(frozenset(healed)) + cost)
+            return TrialVerdict(True, self._describe_comparison(frozenset(healed)) + cost)
         failing = frozenset(list_suspect_pages(reference, {}))
         # A page that is broken in both releases must not end the wait for another's answers.
         is_clear = bool(failing) and all(
@@ -284,8 +282,8 @@ class SwitchObservation:
         if not is_clear and elapsed_s < _LONGEST_TRIAL_S:
             return None
         if sum_pages(self._on_changed, failing).errors >= ENOUGH_ERRORS:
-            return TrialVerdict(False, f"the previous release fails too: {self._compare(failing)}")
-        return TrialVerdict(False, f"there were too few requests to tell: {self._compare(failing)}")
+            return TrialVerdict(False, f"the previous release fails too: {self._describe_comparison(failing)}")
+        return TrialVerdict(False, f"there were too few requests to tell: {self._describe_comparison(failing)}")
 
     def _tally_before(self) -> Tally:
         return tally_minute(list_fresh_entries(self._before), _list_machines(self._before))
@@ -296,7 +294,7 @@ class SwitchObservation:
         pages = {page for tally in tallies for page in tally}
         return {page: sum((tally.get(page, NOTHING) for tally in tallies), NOTHING) for page in pages}
 
-    def _compare(self, pages: frozenset[int]) -> str:
+    def _describe_comparison(self, pages: frozenset[int]) -> str:
         errors = _describe_errors(sum_pages(self._on_changed, pages))
         text = f"with the previous release on {', '.join(self._changed)}, {errors} for those pages got a server error"
         return text + self._describe_reference(pages)

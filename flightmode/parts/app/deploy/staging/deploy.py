@@ -1,6 +1,6 @@
-"""`flightmode deploy --staging`: the steps of a deploy, on the staging site's machine.
+"""`flightmode deploy --staging`: installs the site's settings, and runs the usual rollout on its machine.
 
-It takes only the site's own lock, drains nothing, and tells the nodes nothing.
+It takes only the site's own lock, drains nothing, and stores nothing in etcd.
 """
 
 import json
@@ -45,7 +45,7 @@ _DEPLOY: Final = "flightmode deploy"
 
 
 class _StagingTraffic(DeployTraffic):
-    """The site has no customers, so a gap needs no warning."""
+    """Drains nothing, and doesn't warn of downtime, because the site has no customers."""
 
     async def drain_machine(self, machine: str, *, is_up: bool, at_any_cost: bool = False) -> None:
         return
@@ -53,7 +53,7 @@ class _StagingTraffic(DeployTraffic):
 
 @dataclass(frozen=True, slots=True)
 class StagingDeploy:
-    """Deploys to the staging site.  It continues if it is repeated."""
+    """Deploys to the staging site.  An interrupted deploy continues when it is repeated."""
 
     cluster_dir: ClusterDir
     report: Report
@@ -82,11 +82,11 @@ class StagingDeploy:
             )
 
     async def deploy_commit(self, packed: PackedRelease) -> DeployResult:
-        """Run a commit against the copy, and see it answer through the entries."""
+        """Run a commit against the copy, and check that it answers through the entries."""
         try:
             return await self._deploy(packed)
         except FlightmodeError as failure:
-            # Typed as it is, such a hint would send the commit to the customers.
+            # Without --staging, the hint would deploy the commit to production.
             if failure.hint_text.startswith(_DEPLOY) and "--help" not in failure.hint_text:
                 failure.hint_text = failure.hint_text.replace(_DEPLOY, f"{_DEPLOY} --staging", 1)
             raise
@@ -97,18 +97,18 @@ class StagingDeploy:
         copy = await find_copy(self.cluster_dir, self.connect)
         self.report(f"using the staging copy on {copy.node}")
         variables = build_staging_environment(config, self.cluster_dir.home, copy.url)
-        at = config.nodes[copy.node].host, copy.staged.proxy_port
+        copy_address = config.nodes[copy.node].host, copy.staged.proxy_port
         site = select_staging_site(self.cluster_dir)
         async with connect_machines(site, self.connect, self.report) as machines:
             ((name, link),) = machines.links.items()
             assert isinstance(link, SshLink)
             remote = link.remote
-            is_ready = (await remote.run(site_files.IS_PROVISIONED)).status == 0
-            if not (is_ready and self.password_file.exists()):
+            is_provisioned = (await remote.run(site_files.IS_PROVISIONED)).status == 0
+            if not (is_provisioned and self.password_file.exists()):
                 text = f"{name} is not set up for [app.staging] yet"
                 raise RequestWrong(text, hint="flightmode provision")
             async with machines.hold_lock():
-                files = site_files.list_site_files(config, variables, at)
+                files = site_files.list_site_files(config, variables, copy_address)
                 await _install_site_files(machines, name, remote, files)
                 await _check_copy_login(machines, name, copy)
                 rollout = DeployRollout(
@@ -121,17 +121,17 @@ class StagingDeploy:
         return DeployResult((name,), packed.release, previous, restarted, rollout.has_migrated)
 
     async def _probe_site(self, remote: RemoteHost, name: str) -> None:
-        """The site's own entry must lead to it.  Another one may be down."""
+        """Request a page through each entry.  Only a failure of the entry on the site's machine is an error."""
         config = self.cluster_dir.config
-        login = authorization_header(read_secret(self.password_file.parent, SECRET))
+        authorization = authorization_header(read_secret(self.password_file.parent, SECRET))
         command = join(module_source_argv(probe))
 
         async def visit(entry: str) -> Problem | None:
-            host, port = self.cluster_dir.host_of(entry), config.entry.https_port
+            host = self.cluster_dir.host_of(entry)
             path = health_check_path(config)
-            asked = probe.StagingProbe(host, port, self._domain, path, login, CHECK_S)
-            ran = await remote.run(command, stdin=json.dumps(asdict(asked)).encode())
-            return find_problem(ran)
+            request = probe.StagingProbe(host, config.entry.https_port, self._domain, path, authorization, CHECK_S)
+            result = await remote.run(command, stdin=json.dumps(asdict(request)).encode())
+            return find_problem(result)
 
         for entry, problem in (await try_on_each(entry_machines(config), visit)).items():
             text = f"the entry on {entry} does not lead to the staging site: {problem.text}"
@@ -149,22 +149,33 @@ def select_staging_site(cluster_dir: ClusterDir) -> ClusterDir:
 async def _install_site_files(
     machines: DeployMachines, name: str, remote: RemoteHost, files: Sequence[DesiredFile]
 ) -> None:
-    """Give the site these files.  If it had others, it stops, and begins as if it were new."""
-    command = disk_scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
-    units = {basename(each.path) for each in files if each.path.startswith(UNITS)}
-    differs = (await remote.run(command)).out.strip()
-    if not differs and units == {*(await remote.run(site_files.LIST_OWN_UNITS)).out.split()}:
+    """Install these files.  If the site had different ones, it is stopped, and then deployed like a new site."""
+    if await _has_files(remote, files):
         return
     machines.report(f"{name}: installing the site's settings, and the address of the copy")
-    for script, written in ((site_files.RESET, files[:-1]), (site_files.LOAD, files[-1:])):
+    # The environment is written last, so that an interrupted installation is repeated.
+    *other_files, environment = files
+    for script, next_files in ((site_files.RESET, other_files), (site_files.LOAD, [environment])):
         if problem := await machines.try_step(name, RunScript(script)):
             raise DeployUnfinished(f"{name} can't set up the staging site:\n{problem.text}")
-        for each in written:
-            await remote.put(each.path, each.content, mode=each.owned.mode, owner=each.owned.owner)
+        for file in next_files:
+            await remote.put(file.path, file.content, mode=file.owned.mode, owner=file.owned.owner)
     await machines.read_state()
 
 
+async def _has_files(remote: RemoteHost, files: Sequence[DesiredFile]) -> bool:
+    """Whether the site has exactly these files, and no further units."""
+    comparison = await remote.run(
+        disk_scripts.compare_digests({file.path: compute_digest(file.content) for file in files})
+    )
+    if comparison.out.strip():
+        return False
+    installed_units = (await remote.run(site_files.LIST_OWN_UNITS)).out.split()
+    return set(installed_units) == {basename(file.path) for file in files if file.path.startswith(UNITS)}
+
+
 async def _check_copy_login(machines: DeployMachines, name: str, copy: StagingCopyAccess) -> None:
+    """Raise StagingCopyUnusable unless the site can log in to the copy from its sandbox."""
     if problem := await machines.try_step(name, RunScript(site_files.log_in_to_copy(machines.config))):
         quoted = "".join(f"\n  | {line}" for line in problem.text.splitlines())
         raise StagingCopyUnusable(

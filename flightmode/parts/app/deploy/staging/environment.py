@@ -1,4 +1,4 @@
-"""Builds the staging site's environment.  No value in it comes from production's secrets."""
+"""Builds the staging site's environment, and refuses one that has production's values."""
 
 import re
 from collections.abc import Mapping
@@ -14,11 +14,11 @@ from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.machines.provision.environment import read_app_secrets
 from flightmode.shell_template import sh
 
-_KEY: Final = "app.staging.secrets_file"
+_SECRETS_FILE_KEY: Final = "app.staging.secrets_file"
 _TLS: Final = {"PGSSLMODE": "require", "PGCHANNELBINDING": "require"}
-"""The copy takes only TLS.  In the URL, some drivers would refuse these two."""
+"""The copy accepts only TLS.  These are variables, because some drivers would refuse them in the URL."""
 _DISTINCTIVE_CHARACTERS: Final = 8
-"""A shorter value is compared only with the variable of the same name.  Many switches are `1` or `true`."""
+"""A shorter value is compared only with the variable of the same name, because many are `1` or `true`."""
 _OWN: Final = "\0"
 _OWN_ADDRESS: Final = re.compile(r"([\w+]+://)?[\0*.:@]*(\0|localhost|127\.0\.0\.1)(:\d+)?([/?].*)?")
 """An address on the site's machine, where `_OWN` stands for the site's domain or for a placeholder."""
@@ -26,42 +26,43 @@ _OWN_ADDRESS: Final = re.compile(r"([\w+]+://)?[\0*.:@]*(\0|localhost|127\.0\.0\
 
 def build_staging_environment(config: Config, home: Path, database_url: str) -> dict[str, str]:
     """Return the site's variables.  `config` is production's.  Raises like `read_app_secrets`."""
-    table = config.app.staging
-    ours = {"PORT": str(table.port), "DATABASE_URL": database_url}
+    staging = config.app.staging
+    builtin = {"PORT": str(staging.port), "DATABASE_URL": database_url}
     if config.cache.memory_mb is not None:
-        cache = f"redis://127.0.0.1:{table.cache_port}"
-        ours |= {"CACHE_URL": f"{cache}/0", "QUEUE_URL": f"{cache}/{QUEUE_DATABASE}"}
+        cache_url = f"redis://127.0.0.1:{staging.cache_port}"
+        builtin |= {"CACHE_URL": f"{cache_url}/0", "QUEUE_URL": f"{cache_url}/{QUEUE_DATABASE}"}
     templates = derive_staging_config(config).app.environment
-    return _TLS | ours | fill_placeholders(templates, ours) | read_staging_secrets(config, home)
+    return _TLS | builtin | fill_placeholders(templates, builtin) | read_staging_secrets(config, home)
 
 
 def read_staging_secrets(config: Config, home: Path) -> dict[str, str]:
-    """Read the site's secrets file.  It may set a variable of [app.environment] too."""
+    """Read the site's secrets file.  Unlike production's, it may override a variable of [app.environment]."""
     site = derive_staging_config(config)
-    plain = site.model_copy(update={"app": site.app.model_copy(update={"environment": {}})})
+    without_environment = site.model_copy(update={"app": site.app.model_copy(update={"environment": {}})})
     try:
-        found = read_app_secrets(plain, home)
-    except AppSecretsWrong as wrong:
-        text = wrong.message.replace("app.secrets_file", _KEY, 1)
-        raise AppSecretsWrong(text, hint=wrong.hint_text) from None
+        secrets = read_app_secrets(without_environment, home)
+    except AppSecretsWrong as failure:
+        text = failure.message.replace("app.secrets_file", _SECRETS_FILE_KEY, 1)
+        raise AppSecretsWrong(text, hint=failure.hint_text) from None
     if site.app.secrets_file is not None and config.app.secrets_file is not None:
-        ours, theirs = home / site.app.secrets_file, home / config.app.secrets_file
-        if theirs.exists() and ours.samefile(theirs):
-            text = f"{_KEY}: {ours} is production's file. Give the site secrets of its own"
-            raise AppSecretsWrong(text, hint=sh(t"ls -l {ours}"))
-    return found
+        site_file = home / site.app.secrets_file
+        production_file = home / config.app.secrets_file
+        if production_file.exists() and site_file.samefile(production_file):
+            text = f"{_SECRETS_FILE_KEY}: {site_file} is production's file. Give the site secrets of its own"
+            raise AppSecretsWrong(text, hint=sh(t"ls -l {site_file}"))
+    return secrets
 
 
 def refuse_production_values(config: Config, home: Path) -> None:
     """Raise AppSecretsWrong if the site would get a value of production that the user has not allowed.
 
-    No name tells whether a variable leads to a bucket, a queue or an account, so each one counts.
+    All variables count, because a name doesn't show whether its value gives access to a bucket or an account.
     """
     own_secrets = read_staging_secrets(config, home)
     production_secrets = read_app_secrets(config, home) if own_secrets else {}
     if not (names := list_production_values(config, own_secrets, production_secrets)):
         return
-    secrets_file = config.app.staging.secrets_file or f"a file that {_KEY} names"
+    secrets_file = config.app.staging.secrets_file or f"a file that {_SECRETS_FILE_KEY} names"
     # The new names are comments, so that pasting the list does not share the bucket too.
     lines = [f'    "{name}",' for name in config.app.staging.shared_variables]
     lines += [f'    # "{name}",' for name in names]
@@ -77,7 +78,7 @@ def refuse_production_values(config: Config, home: Path) -> None:
 def list_production_values(
     config: Config, own_secrets: Mapping[str, str], production_secrets: Mapping[str, str]
 ) -> list[str]:
-    """Name the site's variables that have a value of production, except those of `shared_variables`."""
+    """Return the names of the site's variables that have a value of production, except `shared_variables`."""
     shared = config.app.staging.shared_variables
     domain = normalize_domain(config.app.staging.domain)
     templates = derive_staging_config(config).app.environment

@@ -1,4 +1,4 @@
-"""Finds the staging copy for the staging site, and the password that it has."""
+"""Finds the staging copy of the database, and the URL with which the staging site logs in to it."""
 
 import csv
 import time
@@ -18,57 +18,60 @@ from flightmode.store import codec
 
 @dataclass(frozen=True, slots=True)
 class StagingCopyAccess:
-    """A copy that accepts clients."""
+    """A copy that accepts connections."""
 
     node: str
     staged: StagingCopyRecord
     url: str = field(repr=False)
-    """Leads to `app.database`, through the copy's proxy."""
+    """The URL of `app.database` at the copy's proxy, with the password."""
 
 
 async def find_copy(cluster_dir: ClusterDir, connect: Connect) -> StagingCopyAccess:
     """Return the newest copy.  Raises StagingCopyUnusable."""
-    silent: list[str] = []
+    unreachable: list[str] = []
 
-    async def ask(node: str) -> StagingCopyAccess | None:
+    async def read_node(node: str) -> StagingCopyAccess | None:
         try:
             return await _read_copy(cluster_dir, connect, node)
         except HostUnreachable:
-            silent.append(node)
+            unreachable.append(node)
             return None
 
     nodes = list_database_nodes(cluster_dir.config)
-    if found := [each for each in (await run_on_each(nodes, ask)).values() if each is not None]:
-        return max(found, key=lambda each: each.staged.made_wall_s)
-    answering = [each for each in nodes if each not in silent] or nodes
-    but = f", unless {' or '.join(sorted(silent))} has one, which does not answer" if silent else ""
+    answers = await run_on_each(nodes, read_node)
+    if copies := [copy for copy in answers.values() if copy is not None]:
+        return max(copies, key=lambda copy: copy.staged.made_wall_s)
+    answering = [node for node in nodes if node not in unreachable] or nodes
+    caveat = f", unless {' or '.join(sorted(unreachable))} has one, which does not answer" if unreachable else ""
     raise StagingCopyUnusable(
-        f"there is no staging copy{but}. The site runs only against a copy, so make one first",
+        f"there is no staging copy{caveat}. The site runs only against a copy, so make one first",
         hint=f"flightmode staging up --on {answering[-1]} --scrub scrub.sql",
     )
 
 
 async def _read_copy(cluster_dir: ClusterDir, connect: Connect, node: str) -> StagingCopyAccess | None:
-    config, room = cluster_dir.config, cluster_dir.node_locations(node).staging_dir
+    """Return the node's copy, or None if it has no running one.  Raises HostUnreachable, StagingCopyUnusable."""
+    config = cluster_dir.config
+    staging_dir = cluster_dir.node_locations(node).staging_dir
     remote = await connect(cluster_dir, node)
     try:
-        # Each file is read as its owner, who could have replaced it with a link.
-        record = await remote.run(_read_as_user_command(config.postgres.user, f"{room}.json"))
-        users = await remote.run(_read_as_user_command(config.postgres.staging_user, f"{room}/{HOME}/{USERS}"))
+        # Not as root, because a file's owner could have replaced it with a symbolic link.
+        record = await remote.run(_read_as_user_command(config.postgres.user, f"{staging_dir}.json"))
+        users = await remote.run(_read_as_user_command(config.postgres.staging_user, f"{staging_dir}/{HOME}/{USERS}"))
     finally:
         await remote.close()
     if record.status != 0 or users.status != 0:
         return None
     staged = codec.load(StagingCopyRecord, record.out)
-    runs = staged.open and staged.user == config.postgres.staging_user
-    if not runs or staged.until_wall_s <= time.time():
+    is_running = staged.open and staged.user == config.postgres.staging_user
+    if not is_running or staged.until_wall_s <= time.time():
         return None
     role = database_owner(config, config.app.database)
     password = dict(csv.reader(users.out.splitlines(), delimiter=" ")).get(role, "")
     if not password or password.startswith(("SCRAM-SHA-256$", "md5")):
-        why = "its scrub file has set that password" if password else "that role can't log in there"
+        cause = "its scrub file has set that password" if password else "that role can't log in there"
         raise StagingCopyUnusable(
-            f"the copy on {node} has no password for {role} that the site can use: {why}.\n"
+            f"the copy on {node} has no password for {role} that the site can use: {cause}.\n"
             "Delete the copy, and make one in which Flightmode sets the password.",
             hint=f"flightmode staging down --on {node}",
         )

@@ -1,6 +1,6 @@
-"""Prepares the machine of the staging site, and removes the site again.  Pure.
+"""What `provision` installs on the staging site's machine, and the commands that remove the site.  Pure.
 
-The site's own units and its environment depend on the copy, so `deploy --staging` installs them.
+The site's own units and its environment depend on the copy, so `deploy --staging` installs those (`site_files.py`).
 """
 
 from dataclasses import replace
@@ -24,7 +24,7 @@ from flightmode.provision.desired.desired_state import (
 )
 
 LIST_UNITS: Final = f"ls {UNITS} | sed -n '/^{STAGING.prefix}-.*[.]service$/p'"
-"""Prints the site's units.  Those of the staging copy have no dash after the prefix."""
+"""Prints the site's units.  The staging copy's units don't match, because no dash follows their prefix."""
 
 REMOVE_UNITS: Final = f"""systemctl stop {STAGING.slice}
 [ -z "$units" ] || systemctl disable --quiet --now $units
@@ -32,7 +32,7 @@ systemctl reset-failed '{STAGING.prefix}-*' 2>/dev/null || true
 (cd {UNITS} && rm -f $units)"""
 """Ends all of the site's processes, and removes the units in `$units`."""
 
-REMOVAL: Final = f"""set -e
+SITE_REMOVAL: Final = f"""set -e
 units=$({LIST_UNITS})
 {REMOVE_UNITS}
 {render_removal(STAGING)}{render_tmp_removal(STAGING)}rm -f {UNITS}/{STAGING.slice}
@@ -41,7 +41,7 @@ rm -rf --one-file-system {STAGING.root} {STAGING.home} {STAGING.deploy_dir}
 ! getent passwd {STAGING.user} >/dev/null || userdel {STAGING.user}
 rm -rf {STAGING.directory}
 """
-"""Deletes all of the site.  The directory goes last: it tells a repeated run that work is left."""
+"""Deletes the whole site.  Its directory goes last, so that the next run finishes an interrupted removal."""
 
 
 def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
@@ -59,10 +59,10 @@ def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(f"{UNITS}/{STAGING.slice}", staging_site_isolation.SLICE_UNIT.encode(), PUBLIC),
         build_cleanup_file(STAGING),
     )
-    cache = () if config.cache.memory_mb is None else (f"{config.cache.server}-server",)
+    cache_packages = () if config.cache.memory_mb is None else (f"{config.cache.server}-server",)
     return replace(
         host,
-        packages=tuple(dict.fromkeys((*host.packages, *cache))),
+        packages=tuple(dict.fromkeys((*host.packages, *cache_packages))),
         directories={
             **host.directories,
             **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases_dir), ROOT_OWNED),

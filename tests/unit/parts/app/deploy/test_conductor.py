@@ -43,11 +43,11 @@ from tests.unit.parts.app.deploy.two_machines import Host, Killed
 @pytest.fixture
 async def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     """Releases a and b were deployed over SSH, as before an upgrade."""
-    made = Cluster(monkeypatch, tmp_path)
-    await made.deploy("a")
-    await made.deploy("b")
-    await made.order(OrderKind.CATCH_UP)
-    return made
+    deployed = Cluster(monkeypatch, tmp_path)
+    await deployed.deploy("a")
+    await deployed.deploy("b")
+    await deployed.order(OrderKind.CATCH_UP)
+    return deployed
 
 
 async def test_the_cluster_learns_the_history_from_the_machines(cluster: Cluster) -> None:

@@ -90,7 +90,9 @@ def test_each_obstacle_prevents_a_trial(obstacle: dict[str, Any]) -> None:
 
 
 def build_pages(counts_by_page: dict[int, AnswerCounts]) -> EntryOverview:
-    pages = tuple(PageAnswers(page, (MachineAnswers("web2", one, one),)) for page, one in counts_by_page.items())
+    pages = tuple(
+        PageAnswers(page, (MachineAnswers("web2", counts, counts),)) for page, counts in counts_by_page.items()
+    )
     entries = heard(report("web2", answers=EntryAnswers("1", 0.25, pages)), ago_s=0.0)
     return replace(WELL, entries=entries)
 

@@ -151,9 +151,9 @@ def test_failing_catch_ups_back_off_but_another_machine_does_not_wait_for_that()
 
 
 def list_findings(record: ReleasesRecord, fra: str) -> list[str]:
-    heard = (Heard("ams", 0, ProxyTraffic(app=AppReport("b"))), Heard("fra", 0, ProxyTraffic(app=AppReport(fra))))
+    reports = (Heard("ams", 0, ProxyTraffic(app=AppReport("b"))), Heard("fra", 0, ProxyTraffic(app=AppReport(fra))))
     about = view("wit")
-    status = build_cluster_status(about, None, about.now_s, CustomerEvidence(EXPECTED, 99, heard, releases=record))
+    status = build_cluster_status(about, None, about.now_s, CustomerEvidence(EXPECTED, 99, reports, releases=record))
     return [finding.what for finding in status.findings if finding.code == "FM867"]
 
 

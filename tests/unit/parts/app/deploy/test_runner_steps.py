@@ -85,14 +85,14 @@ def test_an_order_may_bring_its_own_migration() -> None:
 async def test_anything_else_is_refused(tmp_path: Path, request_: dict[str, Any]) -> None:
     toml = tmp_path / "flightmode.toml"
     toml.write_text(WITH_ENTRY)
-    ran = await execute_step(request_, None, toml)
-    assert (ran.status, ran.out) == (REFUSED, "")
-    assert ran.err.startswith("the runner refuses the step: ")
+    result = await execute_step(request_, None, toml)
+    assert (result.status, result.out) == (REFUSED, "")
+    assert result.err.startswith("the runner refuses the step: ")
 
 
 async def test_a_step_runs_in_a_shell(tmp_path: Path) -> None:
     toml = tmp_path / "flightmode.toml"
     toml.write_text(WITH_ENTRY)
-    ran = await execute_step(send(steps.Inspect()), None, toml)
-    assert ran.status == 0
-    assert ran.out.startswith("now ")
+    result = await execute_step(send(steps.Inspect()), None, toml)
+    assert result.status == 0
+    assert result.out.startswith("now ")

@@ -84,7 +84,7 @@ class StagingHost(Host):
 
     @property
     def units(self) -> list[str]:
-        return sorted(Path(each).name for each in self.files if each.endswith(".service"))
+        return sorted(Path(path).name for path in self.files if path.endswith(".service"))
 
 
 class Bed:
@@ -114,15 +114,15 @@ def bed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bed:
 async def test_a_deploy_names_no_place_of_production_and_drains_nothing(bed: Bed) -> None:
     assert (await bed.deploy()).machines == ("fra",)
     assert (bed.site.story, bed.site.cautions) == ("build fra, migrate, a1 fra", "")
-    assert all(each.startswith("runuser") for each in bed.ams.commands)
+    assert all(command.startswith("runuser") for command in bed.ams.commands)
     assert bed.fra.units == [STAGING.web_unit]
     unit = bed.fra.files[f"/etc/systemd/system/{STAGING.web_unit}"]
     for line in (f"User={STAGING.user}", f"Slice={STAGING.slice}", "TemporaryFileSystem=/run:ro"):
-        assert all(line in each for each in (unit, *bed.fra.commands) if "NoNewPrivileges" in each)
-    said = re.sub(r"InaccessiblePaths=\S+", "", "\n".join((*bed.fra.commands, unit)))
+        assert all(line in text for text in (unit, *bed.fra.commands) if "NoNewPrivileges" in text)
+    scripts_and_unit = re.sub(r"InaccessiblePaths=\S+", "", "\n".join((*bed.fra.commands, unit)))
     places = (PRODUCTION.user, PRODUCTION.directory, PRODUCTION.deploy_dir, PRODUCTION.slice)
-    assert [each for each in (*places, "flightmode-worker", "flightmode-build") if each in said] == []
-    assert "app:first" not in said
+    assert [name for name in (*places, "flightmode-worker", "flightmode-build") if name in scripts_and_unit] == []
+    assert "app:first" not in scripts_and_unit
     assert "app:first@10.0.0.1:6433/app" in bed.fra.files[STAGING.environment_file]
     assert "KEY" not in bed.fra.files[STAGING.environment_file]
 
@@ -215,9 +215,9 @@ def test_the_option_never_leads_to_production(
     monkeypatch.setattr(deploy, "StagingDeploy", partial(StagingDeploy, connect=site.connect))
     monkeypatch.setattr(deploy, "pack_release", lambda *_: PackedRelease("a1", "a1", "", b""))
     monkeypatch.setattr(deploy, "load_cluster_dir", lambda _: site.cluster_dir)
-    ran = flightmode(capsys, *words)
-    assert "a1 answers at https://staging.example.org/" in ran.out
-    assert "sesame" not in ran.out + ran.err
+    result = flightmode(capsys, *words)
+    assert "a1 answers at https://staging.example.org/" in result.out
+    assert "sesame" not in result.out + result.err
     assert "leave out" in flightmode(capsys, *words, "--", "true", "{host}").err
     site.cluster_dir = replace(site.cluster_dir, config=parse_config(STAGED.replace(TABLE, "")))
     assert "has no staging site" in flightmode(capsys, *words).err
