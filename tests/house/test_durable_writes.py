@@ -44,7 +44,7 @@ EXCEPTIONS = {
         "operations/nodes/cluster_move_precheck.py": 1,
         "parts/app/release/image/build_image.py": 1,
         "parts/app/machines/enter_image.py": 3,
-        "parts/app/project/git_commit.py": 2,
+        "parts/app/release/image/build_context.py": 2,
         "parts/app/release/source/wheel_survey.py": 3,
         "parts/app/release/check/probe/main.py": 2,
         "parts/app/workers/replace_workers.py": 3,

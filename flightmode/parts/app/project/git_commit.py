@@ -1,16 +1,16 @@
-"""Packs one git commit of the user's project."""
+"""Exports one commit of the user's project with git, on the user's computer.
 
-import hashlib
+`export_commit` returns an `ExportedCommit`.  Everything that Flightmode learns about a project or sends to a machine
+comes from that export, and never from the working tree.
+"""
+
 import io
 import posixpath
 import subprocess
 import tarfile
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 from flightmode.backups.pgbackrest.settings import KEY, PASSPHRASE, SSH_KEY
@@ -26,62 +26,130 @@ from flightmode.parts.app.project.rules.uv_workspace import is_member
 from flightmode.pki.passwords import API_TOKEN, BOTH, SECRETS
 
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
-_SUBMODULE: Final = "160000 "
-_LINK: Final = "120000 "
-_DECIDE_THE_BUILD: Final = (*LOCK_FILES, ".python-version", "runtime.txt")
-_ON_THE_MACHINES: Final = (f"{HOME}/", "/usr/")
-"""A link may lead here."""
-_OF_A_CLUSTER: Final = (
-    *(
-        f"secrets/{name}"
-        for name in (
-            *SECRETS,
-            API_TOKEN,
-            ORDER_KEY,
-            f"app{BOTH}",
-            f"{OWNER_SECRET}*",
-            cache.SECRET,
-            PASSPHRASE,
-            KEY,
-            SSH_KEY,
-        )
-    ),
+_SUBMODULE_MODE: Final = "160000 "
+_LINK_MODE: Final = "120000 "
+_BUILD_INPUTS: Final = (*LOCK_FILES, ".python-version", "runtime.txt")
+"""Without one of these files, a build would succeed with other versions."""
+_MACHINE_DIRECTORIES: Final = (f"{HOME}/", "/usr/")
+"""Every machine has these, so a link may point into them."""
+_SECRET_NAMES: Final = (
+    *SECRETS,
+    API_TOKEN,
+    ORDER_KEY,
+    f"app{BOTH}",
+    f"{OWNER_SECRET}*",
+    cache.SECRET,
+    PASSPHRASE,
+    KEY,
+    SSH_KEY,
+)
+_SECRET_PATHS: Final = (
+    *(f"secrets/{name}" for name in _SECRET_NAMES),
     "ca.key",
     "operator/client.key",
     "tls/client.key",
     "tls/node.key",
 )
-"""Beside a flightmode.toml, paths with these ends show that the cluster's secrets are committed."""
+"""Below a directory with a flightmode.toml, a path that ends like this is a secret of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
-class BuildContext:
-    """A clean copy of a commit, for the build of an image."""
+class ExportedCommit:
+    """The project's files in one commit.  Each method raises ProjectUnfit if git fails."""
 
-    directory: Path
-    dockerfile: Path
-    commit: str
-    subject: str
-    caution: str
-
-
-@dataclass(frozen=True, slots=True)
-class GitExport:
-    """What git has of a project."""
-
+    checkout: Path
+    """The project's directory on this computer."""
     commit: str
     prefix: str
     """The project's directory in the repository: empty, or with a final slash."""
-    what: str
-    """The project and its commit, for messages."""
+    label: str
+    """Names the project and the commit in messages."""
     tar: bytes
-    holes: tuple[str, ...]
-    """Says what the commit has and the tar lacks."""
+    """The output of `git archive` for the project's directory, or for its whole uv workspace."""
     project: ProjectFiles
+    """The content of `tar`."""
+    omissions: tuple[str, ...]
+    """A sentence for each submodule or input of the build that `git archive` left out."""
+
+    def refuse_incomplete(self, *, allows_outside_links: bool = False) -> None:
+        """Raise ProjectUnfit if a machine would not get the content of every file."""
+        problems = [*self.omissions, *_describe_lfs_pointers(self.tar)]
+        if not allows_outside_links:
+            problems += _describe_outside_links(self.tar)
+        if problems:
+            raise ProjectUnfit(
+                f"{self.label} would arrive incomplete:\n  " + "\n  ".join(problems[:10]) + "\n"
+                "Commit these files themselves, or install them as a package."
+            )
+
+    def refuse_cluster_secrets(self) -> None:
+        """Raise ProjectUnfit if the application could read the cluster's secrets in its own files."""
+        self._refuse_secrets_in(self.tar, reader="Your application")
+
+    def export_repository_for_frontend(self) -> bytes:
+        """Return a tar of the whole repository, because a front end may lie outside the project's directory.
+
+        Raises ProjectUnfit if that contains the cluster's secrets.
+        """
+        tar = _run_git_archive(_find_ancestor(self.checkout, self.prefix), self.commit, self.label)
+        self._refuse_secrets_in(tar, reader="The front end's build")
+        return tar
+
+    def read_subject(self) -> str:
+        """Return the first line of the commit's message."""
+        return _read_git_text(
+            self.checkout, f"{self.label} can't be read", "log", "-1", "--format=%s", self.commit, "--"
+        )
+
+    def read_committed_file(self, path: str) -> bytes | None:
+        """Return a file of the commit, even if the export lacks it.  `path` is relative to the project's directory."""
+        try:
+            return _run_git(self.checkout, "", "cat-file", "blob", f"{self.commit}:./{path}")
+        except ProjectUnfit:
+            return None
+
+    def describe_uncommitted_changes(self, *, includes_workspace: bool) -> str:
+        """Return a warning about changes that the deploy leaves out, or an empty string."""
+        directory = _find_ancestor(self.checkout, self.project.directory) if includes_workspace else self.checkout
+        status = _read_git_text(directory, "`git status` has failed", "status", "--porcelain", "--", ".")
+        if not (lines := status.splitlines()):
+            return ""
+        names = ", ".join(line[3:] for line in lines[:3]) + (", …" if lines[3:] else "")
+        return f"Not deployed: {format_count(len(lines), 'uncommitted change')} ({names})."
+
+    def _refuse_secrets_in(self, tar: bytes, reader: str) -> None:
+        if secret := _find_cluster_secret(tar):
+            raise ProjectUnfit(
+                f"{self.label} contains the cluster's secrets, such as {secret}. {reader} could "
+                "read them, and take the cluster over.\n"
+                "Remove the cluster's directory from git, add it to .gitignore, and commit."
+            )
+
+
+def export_commit(checkout: Path, revision: str = "HEAD") -> ExportedCommit:
+    """Export the project in the directory `checkout`, as it is in that revision.  Raises ProjectUnfit."""
+    if not checkout.is_dir():
+        raise ProjectUnfit(
+            f"{checkout} is not a directory. Name your project's directory.\n"
+            "To run a command of your own, give it a machine: -- ./release.sh {host}"
+        )
+    prefix = _read_git_text(checkout, f"{checkout.absolute()} is in no git repository", "rev-parse", "--show-prefix")
+    resolve_revision = ("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+    commit = _read_git_text(checkout, f"the repository has no commit {revision!r}", *resolve_revision)
+    label = f"{checkout.absolute()} in commit {commit[:12]}"
+    member = _find_workspace_member(checkout, commit, prefix)
+    root = _find_ancestor(checkout, member)
+    tree_entries = _read_git_text(root, f"{label} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
+    if not any(tree_entries):
+        raise ProjectUnfit(f"{label} has no files.\nCommit your project, or name its directory.")
+    tar = _run_git_archive(root, commit, label)
+    project = ProjectFiles(_read_tar_files(tar), member)
+    omissions = tuple(_describe_omissions(tree_entries, project))
+    return ExportedCommit(checkout, commit, prefix, label, tar, project, omissions)
 
 
 def read_project(directory: Path, revision: str = "HEAD") -> ProjectFiles:
-    """Read the files that a deploy of that commit would send.  Raises ProjectUnfit."""
+    """Return the files that a deploy of that commit would send.  Raises ProjectUnfit."""
     return export_commit(directory, revision).project
 
 
@@ -90,13 +158,13 @@ def refuse_other_checkout(project: Path, directory: Path) -> None:
 
     The user who types `deploy` there may mean either.
     """
-    places = (project, directory)
+    checkouts = (project, directory)
     try:
-        heads = {_read_git_text(each, "", "rev-parse", "HEAD") for each in places}
-        firsts = {_read_git_text(each, "", "rev-list", "--max-parents=0", "HEAD") for each in places}
+        heads = {_read_git_text(checkout, "", "rev-parse", "HEAD") for checkout in checkouts}
+        root_commits = {_read_git_text(checkout, "", "rev-list", "--max-parents=0", "HEAD") for checkout in checkouts}
     except ProjectUnfit:
-        return  # One is in no repository.  If that is the project, packing it says so.
-    if len(heads) == 2 and len(firsts) == 1:
+        return  # One of them is in no repository.  If that is the project, `export_commit` reports it.
+    if len(heads) == 2 and len(root_commits) == 1:
         raise RequestWrong(
             f"`app.project` is {project}, but you are in another checkout of it, at another "
             "commit.\nName the directory that you mean.",
@@ -104,178 +172,94 @@ def refuse_other_checkout(project: Path, directory: Path) -> None:
         )
 
 
-def export_commit(project: Path, revision: str) -> GitExport:
-    if not project.is_dir():
-        raise ProjectUnfit(
-            f"{project} is not a directory. Name your project's directory.\n"
-            "To run a command of your own, give it a machine: -- ./release.sh {host}"
-        )
-    prefix = _read_git_text(project, f"{project.absolute()} is in no git repository", "rev-parse", "--show-prefix")
-    name = ("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
-    commit = _read_git_text(project, f"the repository has no commit {revision!r}", *name)
-    what = f"{project.absolute()} in commit {commit[:12]}"
-    member = _find_workspace_member(project, commit, prefix)
-    root = find_repository_root(project, member)
-    listed = _read_git_text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
-    if not any(listed):
-        raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
-    tar = run_git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
-    files = ProjectFiles(_read_tar_files(tar), member)
-    return GitExport(commit, prefix, what, tar, tuple(_list_omitted_files(listed, files)), files)
-
-
-def _list_omitted_files(listed: list[str], project: ProjectFiles) -> Iterator[str]:
-    """`listed` are the lines of `git ls-tree`."""
-    deciding = {each for name in _DECIDE_THE_BUILD for each in (name, project.path_from_root(name))}
-    for line in listed:
-        path = line.partition("\t")[2]
-        if line.startswith(_SUBMODULE):
-            yield f"{path} is a submodule"
-        elif path in deciding and path not in project.files and not line.startswith(_LINK):
-            yield f"{path} decides the build, but .gitattributes marks it export-ignore"
-
-
-def _find_workspace_member(project: Path, commit: str, prefix: str) -> str:
-    """Return the project's directory in its uv workspace, or `.` if it is no member of one."""
-    above = [str(each / "pyproject.toml") for each in Path(prefix, "x").parents]
-    words = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", *above)
-    found = _read_git_text(project, "git can't list the commit", *words).split("\0")
-    if above[0] not in found:
+def _find_workspace_member(checkout: Path, commit: str, prefix: str) -> str:
+    """Return the project's directory in its uv workspace, or `.` if it belongs to no workspace."""
+    own, *ancestors = (str(directory / "pyproject.toml") for directory in Path(prefix, "x").parents)
+    arguments = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", own, *ancestors)
+    committed = _read_git_text(checkout, "git can't list the commit", *arguments).split("\0")
+    if own not in committed:
         return "."
-    for path in (each for each in above[1:] if each in found):
-        content = run_git(project, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
+    for path in ancestors:
+        if path not in committed:
+            continue
+        content = _run_git(checkout, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
         member = str(Path(prefix).relative_to(Path(path).parent))
         if is_member(ProjectFiles({"pyproject.toml": content}), member):
             return member
     return "."
 
 
+def _find_ancestor(checkout: Path, relative_path: str) -> Path:
+    """Return the directory from which `relative_path` leads to `checkout`."""
+    return checkout.resolve().joinpath(*(".." for _ in Path(relative_path).parts))
+
+
 def _read_tar_files(tar: bytes) -> dict[str, bytes]:
+    """Return each file's content by its path.  A link to a file gets that file's content."""
     with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
-        links = {each.name: _follow_link(each) for each in archive if each.issym()}
-        opened = ((each.name, archive.extractfile(each)) for each in archive if each.isfile())
+        targets = {member.name: _resolve_link(member) for member in archive if member.issym()}
+        opened = ((member.name, archive.extractfile(member)) for member in archive if member.isfile())
         files = {name: file.read() for name, file in opened if file}
-    return files | {name: files[to] for name, to in links.items() if to in files}
+    return files | {name: files[target] for name, target in targets.items() if target in files}
 
 
-def _follow_link(link: tarfile.TarInfo) -> str:
+def _resolve_link(link: tarfile.TarInfo) -> str:
     return posixpath.normpath(posixpath.join(posixpath.dirname(link.name), link.linkname))
 
 
-def refuse_holes(export: GitExport, more: Iterable[str] = ()) -> None:
-    if holes := [*export.holes, *_find_lfs_pointers(export.tar), *more]:
-        raise ProjectUnfit(
-            f"{export.what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
-            "Commit these files themselves, or install them as a package."
-        )
+def _describe_omissions(tree_entries: list[str], project: ProjectFiles) -> Iterator[str]:
+    """Compare the lines of `git ls-tree` with the exported files."""
+    build_inputs = {path for name in _BUILD_INPUTS for path in (name, project.path_from_root(name))}
+    for entry in tree_entries:
+        path = entry.partition("\t")[2]
+        if entry.startswith(_SUBMODULE_MODE):
+            yield f"{path} is a submodule"
+        elif path in build_inputs and path not in project.files and not entry.startswith(_LINK_MODE):
+            yield f"{path} decides the build, but .gitattributes marks it export-ignore"
 
 
-@contextmanager
-def export_build_context(project: Path, revision: str, dockerfile: str) -> Iterator[BuildContext]:
-    """Yield a copy of the project as it is in that commit.  Raises ProjectUnfit."""
-    export = export_commit(project, revision)
-    # A link out of the project may have its target in the image.
-    refuse_holes(export)
-    refuse_secrets(export.tar, export.what, "Your application")
-    with TemporaryDirectory(prefix="flightmode-build-") as name:
-        root = Path(name) / "commit"
-        directory = root / export.project.directory
-        with tarfile.open(fileobj=io.BytesIO(export.tar)) as files:
-            # git writes no path that leaves the directory, and none behind a link.
-            files.extraction_filter = lambda member, _: member
-            # git gives each file the commit's time, in seconds, which two commits can share.  BuildKit would take
-            # a file of the same size and time from the previous build.
-            for member in files:
-                member.mtime = time.time()
-            files.extractall(root)
-        path = directory / dockerfile
-        # Both files may be marked export-ignore, and the Dockerfile may lie above the project.
-        if not export.project.has_file(dockerfile):
-            content = _read_committed_file(project, export.commit, dockerfile)
-            if content is None:
-                raise ProjectUnfit(f"{export.what} has no {dockerfile}.\nCommit it, or correct `app.image.dockerfile`.")
-            path = Path(name) / "Dockerfile"
-            path.write_bytes(content)
-        ignored = directory / ".dockerignore"
-        if not ignored.is_symlink() and (patterns := _read_committed_file(project, export.commit, ignored.name)):
-            ignored.write_bytes(patterns)
-        yield BuildContext(directory, path, export.commit, read_subject(project, export), describe_uncommitted(project))
-
-
-def _read_committed_file(project: Path, commit: str, path: str) -> bytes | None:
-    try:
-        return run_git(project, "", "cat-file", "blob", f"{commit}:./{path}")
-    except ProjectUnfit:
-        return None
-
-
-def read_subject(project: Path, export: GitExport) -> str:
-    return _read_git_text(project, f"{export.what} can't be read", "log", "-1", "--format=%s", export.commit, "--")
-
-
-def hash_words(*words: str) -> str:
-    return hashlib.sha256("\0".join(words).encode(errors="surrogateescape")).hexdigest()
-
-
-def find_repository_root(project: Path, path: str) -> Path:
-    """Return the directory in which the project has that path."""
-    return project.resolve().joinpath(*(".." for _ in Path(path).parts))
-
-
-def refuse_secrets(tar: bytes, what: str, reader: str) -> None:
-    if secret := _find_cluster_secret(tar):
-        raise ProjectUnfit(
-            f"{what} contains the cluster's secrets, such as {secret}. {reader} could "
-            "read them, and take the cluster over.\n"
-            "Remove the cluster's directory from git, add it to .gitignore, and commit."
-        )
-
-
-def find_outward_links(tar: bytes) -> Iterator[str]:
-    with tarfile.open(fileobj=io.BytesIO(tar)) as files:
-        for each in files:
-            if each.issym():
-                to = _follow_link(each)
-                if to.partition("/")[0] in ("..", "") and not f"{to}/".startswith(_ON_THE_MACHINES):
-                    yield f"{each.name} is a link out of the project"
-
-
-def _find_lfs_pointers(tar: bytes) -> Iterator[str]:
-    with tarfile.open(fileobj=io.BytesIO(tar)) as files:
-        for member in files:
-            if member.isfile() and (file := files.extractfile(member)) and file.read(100).startswith(_LFS_POINTER):
+def _describe_lfs_pointers(tar: bytes) -> Iterator[str]:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        for member in archive:
+            if member.isfile() and (file := archive.extractfile(member)) and file.read(100).startswith(_LFS_POINTER):
                 yield f"{member.name} is a Git LFS pointer"
 
 
+def _describe_outside_links(tar: bytes) -> Iterator[str]:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        for link in filter(tarfile.TarInfo.issym, archive):
+            target = _resolve_link(link)
+            if target.partition("/")[0] in ("..", "") and not f"{target}/".startswith(_MACHINE_DIRECTORIES):
+                yield f"{link.name} is a link out of the project"
+
+
 def _find_cluster_secret(tar: bytes) -> str:
-    with tarfile.open(fileobj=io.BytesIO(tar)) as files:
-        paths = [Path(each.name) for each in files if each.isfile()]
-    homes = {each.parent for each in paths if each.name == "flightmode.toml"}
-    inside = (each for each in paths if homes.intersection(each.parents))
-    return next((str(each) for each in inside if any(map(each.match, _OF_A_CLUSTER))), "")
+    """Return the path of one of the cluster's secrets, or an empty string."""
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        paths = [Path(member.name) for member in archive if member.isfile()]
+    cluster_directories = {path.parent for path in paths if path.name == "flightmode.toml"}
+    candidates = (path for path in paths if cluster_directories.intersection(path.parents))
+    return next((str(path) for path in candidates if any(map(path.match, _SECRET_PATHS))), "")
 
 
-def describe_uncommitted(project: Path) -> str:
-    status = _read_git_text(project, "`git status` has failed", "status", "--porcelain", "--", ".")
-    if not (lines := status.splitlines()):
-        return ""
-    names = ", ".join(each[3:] for each in lines[:3]) + (", …" if lines[3:] else "")
-    return f"Not deployed: {format_count(len(lines), 'uncommitted change')} ({names})."
+def _run_git_archive(directory: Path, commit: str, label: str) -> bytes:
+    return _run_git(directory, f"{label} can't be packed", "archive", "--format=tar", commit)
 
 
-def _read_git_text(project: Path, failure: str, *words: str) -> str:
-    return run_git(project, failure, *words).decode(errors="replace").rstrip("\n")
+def _read_git_text(directory: Path, failure: str, *arguments: str) -> str:
+    return _run_git(directory, failure, *arguments).decode(errors="replace").rstrip("\n")
 
 
-def run_git(project: Path, failure: str, *words: str) -> bytes:
+def _run_git(directory: Path, failure: str, *arguments: str) -> bytes:
+    """Return git's output.  Raises ProjectUnfit with a message that begins with `failure`."""
     # The user's own settings must not change line ends, file modes or the output.
     settings = ("core.autocrlf=false", "core.eol=lf", "tar.umask=022", "log.showSignature=false")
-    command = ["git", "-C", str(project), *(word for each in settings for word in ("-c", each))]
+    command = ["git", "-C", str(directory), *(word for setting in settings for word in ("-c", setting))]
     try:
-        done = subprocess.run([*command, *words], capture_output=True, check=False)
+        process = subprocess.run([*command, *arguments], capture_output=True, check=False)
     except FileNotFoundError:
         raise ProjectUnfit("git is not installed", hint="sudo apt-get install git") from None
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise ProjectUnfit(f"{failure}:\n  {said}")
-    return done.stdout
+    if process.returncode != 0:
+        stderr = process.stderr.decode(errors="replace").strip()
+        raise ProjectUnfit(f"{failure}:\n  {stderr}")
+    return process.stdout

@@ -26,10 +26,13 @@ from flightmode.parts.app.project.draft.choose_dockerfile import (
 )
 from flightmode.parts.app.project.draft.describe_project import describe_image, describe_project
 from flightmode.parts.app.project.draft.description import ProjectDescription
-from flightmode.parts.app.project.draft.ignored_build_steps import SourceBuild, describe_ignored_steps
+from flightmode.parts.app.project.draft.ignored_build_steps import (
+    SourceBuild,
+    describe_ignored_steps,
+    describe_unused_hooks,
+)
 from flightmode.parts.app.project.git_commit import read_project
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
-from flightmode.parts.app.project.rules.heroku_hooks import describe_unused_hooks
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.private_files import make_private_directory, write_private
 
@@ -54,7 +57,7 @@ class SiteOptions:
 
 def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, ProjectDescription | None]:
     """Return the settings, and what the project's last commit shows.  Raises RequestWrong, ProjectUnfit."""
-    domains, zones = (tuple(map(clean_domain, each)) for each in (options.domains, options.dns_zones))
+    domains, zones = (tuple(map(clean_domain, typed)) for typed in (options.domains, options.dns_zones))
     options = replace(options, domains=domains, dns_zones=zones)
     tables = build_entry_table(options)
     if options.dockerfile is not None and options.is_from_source:
@@ -63,90 +66,15 @@ def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, Proj
         if options.dockerfile is not None or options.is_from_source:
             raise RequestWrong("--dockerfile and --from-source need --app", hint="flightmode init --help")
         return ExtraSettings(tables), None
-    found = _draft_app(options.project, options)
-    if found.unreadable and not options.skips_unreadable:
+    draft = _draft_app(options.project, options)
+    if draft.unreadable and not options.skips_unreadable:
         advice = "The draft would lack what is declared there, such as workers. Nothing was written."
         remedy = "Repair that, and commit. Or add --skip-unreadable, and complete [app] yourself."
-        raise ProjectUnfit("\n".join((*found.unreadable, advice, remedy)), hint="flightmode init --help")
-    tables |= build_app_tables(found, options.project, home)
-    if found.port is not None:
-        tables["entry"] = {**tables.get("entry", {}), "port": found.port}
-    return ExtraSettings(tables, found.guesses, partial(write_secrets, found)), found
-
-
-def _draft_app(directory: Path, options: SiteOptions) -> ProjectDescription:
-    """Describe the project's image, or else its build from source."""
-    project = read_project(directory)
-    domains = _normalize_domains(options.domains)
-    if options.dockerfile is not None:
-        image = read_named_dockerfile(project, _locate_dockerfile(project, directory, options.dockerfile))
-        found = describe_image(project, image, list_own_ports(), domains)
-        found.guesses.insert(0, f"`deploy` builds an image from {found.dockerfile}, because --dockerfile names it.")
-        if objection := find_objection(project, image):
-            found.gaps.append(f"{found.dockerfile} seems unfit, because {objection}.")
-        return found
-    chosen, reasons = (None, []) if options.is_from_source else choose_dockerfile(project)
-    if chosen is None:
-        return _draft_source_build(project, directory, domains, reasons)
-    found = describe_image(project, chosen, list_own_ports(), domains)
-    why = f"{chosen.declared.named_by} uses it" if chosen.declared.named_by else "it seems to be for production"
-    found.guesses[:0] = [
-        *reasons,
-        f"`deploy` builds an image from {found.dockerfile} with your docker or podman, because {why}. "
-        "To choose otherwise, run `init` with --dockerfile PATH or --from-source.",
-    ]
-    return found
-
-
-def _locate_dockerfile(project: ProjectFiles, directory: Path, typed: str) -> str:
-    """Return the path from the project's directory.  A shell completes it from the current one."""
-    from_here = os.path.relpath(os.path.abspath(typed), os.path.abspath(directory))
-    is_from_here = os.path.isabs(typed) or (project.has_file(from_here) and not project.has_file(typed))
-    return from_here if is_from_here else os.path.normpath(typed)
-
-
-def _draft_source_build(
-    project: ProjectFiles, directory: Path, domains: list[str], reasons: list[str]
-) -> ProjectDescription:
-    """`reasons` say why no Dockerfile is used."""
-    if reasons:
-        reasons = [*reasons, "To use a Dockerfile anyway, run `init` with --dockerfile PATH."]
-    passed_over = "".join(f"\n{reason}" for reason in reasons)
-    try:
-        found = describe_project(project, domains)
-    except ProjectUnfit as unfit:
-        raise type(unfit)(unfit.message + passed_over, hint=unfit.hint_text) from None
-    if not found.command:
-        passed_over += "".join(f"\n{problem}" for problem in found.unreadable)
-        raise ProjectUnclear(
-            f"the last commit of {directory} has no Procfile with a web command, and no "
-            "Django, Flask or FastAPI application.\nName the directory of your project. Or commit a Dockerfile, or "
-            f"a Procfile like `web: gunicorn shop:app`, or leave out --app and write [app] yourself.{passed_over}"
-        )
-    found.guesses[:0] = reasons
-    commands = " && ".join((*found.build, *found.migrate))
-    found.gaps += describe_unused_hooks(project, commands)
-    found.gaps += describe_ignored_steps(project, SourceBuild(commands, found.packages, bool(found.frontend)))
-    return found
-
-
-def list_own_ports() -> dict[int, str]:
-    """Return the ports that a new cluster uses besides the application's, each with its key."""
-    tables: dict[str, type[Section]] = {"proxy": Proxy, "entry": Entry, "cache": CacheTable, "nodes.NAME": NodeSettings}
-    return {
-        field.default: f"{table}.{key}"
-        for table, section in tables.items()
-        for key, field in section.model_fields.items()
-        if key.endswith("port") and isinstance(field.default, int) and (table, key) != ("entry", "port")
-    }
-
-
-def _normalize_domains(typed: tuple[str, ...]) -> list[str]:
-    """Names that are wrong stay as they are, because the rules of [entry] explain those."""
-    try:
-        return list(map(normalize_domain, typed))
-    except UnicodeError:
-        return list(typed)
+        raise ProjectUnfit("\n".join((*draft.unreadable, advice, remedy)), hint="flightmode init --help")
+    tables |= build_app_tables(draft, options.project, home)
+    if draft.port is not None:
+        tables["entry"] = {**tables.get("entry", {}), "port": draft.port}
+    return ExtraSettings(tables, draft.guesses, partial(write_secrets, draft)), draft
 
 
 def build_entry_table(options: SiteOptions) -> dict[str, Any]:
@@ -171,68 +99,143 @@ def _guess_dns_zones(domains: tuple[str, ...]) -> tuple[str, ...]:
 
     split = TLDExtract(cache_dir=None, suffix_list_urls=())
     names = _normalize_domains(domains)
-    labels = (split(each).suffix.count(".") + 2 for each in names)
-    zones = (".".join(each.split(".")[-n:]) for each, n in zip(names, labels, strict=True))
+    labels = (split(name).suffix.count(".") + 2 for name in names)
+    zones = (".".join(name.split(".")[-count:]) for name, count in zip(names, labels, strict=True))
     return tuple(dict.fromkeys(zones))
 
 
-def build_app_tables(found: ProjectDescription, project: Path, home: Path) -> dict[str, Any]:
+def _normalize_domains(typed: tuple[str, ...]) -> list[str]:
+    """If a name is invalid, return all unchanged.  The validation of [entry] reports it."""
+    try:
+        return list(map(normalize_domain, typed))
+    except UnicodeError:
+        return list(typed)
+
+
+def _draft_app(directory: Path, options: SiteOptions) -> ProjectDescription:
+    """Describe the project's image, or else its build from source."""
+    project = read_project(directory)
+    domains = _normalize_domains(options.domains)
+    if options.dockerfile is not None:
+        image = read_named_dockerfile(project, _locate_dockerfile(project, directory, options.dockerfile))
+        draft = describe_image(project, image, list_own_ports(), domains)
+        draft.guesses.insert(0, f"`deploy` builds an image from {draft.dockerfile}, because --dockerfile names it.")
+        if objection := find_objection(project, image):
+            draft.gaps.append(f"{draft.dockerfile} seems unfit, because {objection}.")
+        return draft
+    chosen, reasons = (None, []) if options.is_from_source else choose_dockerfile(project)
+    if chosen is None:
+        return _draft_source_build(project, directory, domains, reasons)
+    draft = describe_image(project, chosen, list_own_ports(), domains)
+    why = f"{chosen.declared.named_by} uses it" if chosen.declared.named_by else "it seems to be for production"
+    draft.guesses[:0] = [
+        *reasons,
+        f"`deploy` builds an image from {draft.dockerfile} with your docker or podman, because {why}. "
+        "To choose otherwise, run `init` with --dockerfile PATH or --from-source.",
+    ]
+    return draft
+
+
+def _locate_dockerfile(project: ProjectFiles, directory: Path, typed: str) -> str:
+    """Return the path from the project's directory.  A shell completes it from the current one."""
+    from_here = os.path.relpath(os.path.abspath(typed), os.path.abspath(directory))
+    is_from_here = os.path.isabs(typed) or (project.has_file(from_here) and not project.has_file(typed))
+    return from_here if is_from_here else os.path.normpath(typed)
+
+
+def _draft_source_build(
+    project: ProjectFiles, directory: Path, domains: list[str], reasons: list[str]
+) -> ProjectDescription:
+    """Describe a build from source.  `reasons` say why no Dockerfile is used."""
+    if reasons:
+        reasons = [*reasons, "To use a Dockerfile anyway, run `init` with --dockerfile PATH."]
+    passed_over = "".join(f"\n{reason}" for reason in reasons)
+    try:
+        draft = describe_project(project, domains)
+    except ProjectUnfit as error:
+        raise type(error)(error.message + passed_over, hint=error.hint_text) from None
+    if not draft.command:
+        passed_over += "".join(f"\n{problem}" for problem in draft.unreadable)
+        raise ProjectUnclear(
+            f"the last commit of {directory} has no Procfile with a web command, and no "
+            "Django, Flask or FastAPI application.\nName the directory of your project. Or commit a Dockerfile, or "
+            f"a Procfile like `web: gunicorn shop:app`, or leave out --app and write [app] yourself.{passed_over}"
+        )
+    draft.guesses[:0] = reasons
+    commands = " && ".join((*draft.build, *draft.migrate))
+    draft.gaps += describe_unused_hooks(project, commands)
+    draft.gaps += describe_ignored_steps(project, SourceBuild(commands, draft.packages, bool(draft.frontend)))
+    return draft
+
+
+def list_own_ports() -> dict[int, str]:
+    """Return the ports that a new cluster uses besides the application's, each with its key."""
+    tables: dict[str, type[Section]] = {"proxy": Proxy, "entry": Entry, "cache": CacheTable, "nodes.NAME": NodeSettings}
+    return {
+        field.default: f"{table}.{key}"
+        for table, section in tables.items()
+        for key, field in section.model_fields.items()
+        if key.endswith("port") and isinstance(field.default, int) and (table, key) != ("entry", "port")
+    }
+
+
+def build_app_tables(draft: ProjectDescription, project: Path, home: Path) -> dict[str, Any]:
     """Return [app], [databases] and perhaps [cache].  `home` is the cluster's directory."""
     app = {
-        "command": "" if found.command == IMAGE_COMMAND else found.command,
-        "image": _build_image_table(found),
+        "command": "" if draft.command == IMAGE_COMMAND else draft.command,
+        "image": _build_image_table(draft),
         "project": os.path.relpath(project.resolve(), home.resolve()),
         "check_path": "/",
         "secrets_file": SECRETS_FILE,
-        "build": " && ".join(found.build),
-        "migrate": " && ".join(dict.fromkeys(found.migrate)),
-        "workers": found.workers,
-        "run_once": found.run_once,
-        "packages": found.packages,
-        "python_packages": found.python_packages,
-        "frontend": found.frontend,
-        "static": found.static,
-        "environment": found.environment,
+        "build": " && ".join(draft.build),
+        "migrate": " && ".join(dict.fromkeys(draft.migrate)),
+        "workers": draft.workers,
+        "run_once": draft.run_once,
+        "packages": draft.packages,
+        "python_packages": draft.python_packages,
+        "frontend": draft.frontend,
+        "static": draft.static,
+        "environment": draft.environment,
     }
-    eviction = {"eviction": found.cache_eviction} if found.cache_eviction else {}
+    eviction = {"eviction": draft.cache_eviction} if draft.cache_eviction else {}
     return {
         "app": {key: value for key, value in app.items() if value},
         "databases": {"app": {}},
-        **({"cache": {"memory_mb": _CACHE_MB, **eviction}} if found.uses_redis else {}),
-        **({"proxy": _PROXY_TLS} if found.requires_tls else {}),
+        **({"cache": {"memory_mb": _CACHE_MB, **eviction}} if draft.uses_redis else {}),
+        **({"proxy": _PROXY_TLS} if draft.requires_tls else {}),
     }
 
 
-def _build_image_table(found: ProjectDescription) -> dict[str, Any]:
-    table: dict[str, Any] = {"dockerfile": found.dockerfile} if found.dockerfile else {}
-    if found.image_options:
-        table["options"] = found.image_options
-    if found.entrypoint is not None:
-        table["entrypoint"] = found.entrypoint
+def _build_image_table(draft: ProjectDescription) -> dict[str, Any]:
+    table: dict[str, Any] = {"dockerfile": draft.dockerfile} if draft.dockerfile else {}
+    if draft.image_options:
+        table["options"] = draft.image_options
+    if draft.entrypoint is not None:
+        table["entrypoint"] = draft.entrypoint
     return table
 
 
-def write_secrets(found: ProjectDescription, home: Path) -> None:
+def write_secrets(draft: ProjectDescription, home: Path) -> None:
     """Create the secrets file and the proxy's key, unless they exist.  Raises OSError."""
     path = home / SECRETS_FILE
     if not path.exists():
         make_private_directory(path.parent)
-        write_private(path, "".join(f"{line}\n" for line in _render_secrets(found)))
-    if found.requires_tls and not (home / _PROXY_TLS["tls_key"]).exists():
+        write_private(path, "".join(f"{line}\n" for line in _render_secrets(draft)))
+    if draft.requires_tls and not (home / _PROXY_TLS["tls_key"]).exists():
         # Only the same machine connects.  Nobody trusts this authority, so the key opens nothing.
         leaf = CertificateAuthority.create("proxy").issue_node("proxy", ())
         write_private(home / _PROXY_TLS["tls_key"], leaf.key)
         write_private(home / _PROXY_TLS["tls_cert"], leaf.certificate)
 
 
-def _render_secrets(found: ProjectDescription) -> Iterator[str]:
+def _render_secrets(draft: ProjectDescription) -> Iterator[str]:
     yield "# Your application's secrets and settings. After an edit, run `flightmode provision`."
-    if found.generated:
+    if draft.generated:
         yield "\n# These are new. If you move a running site, put its values here instead."
-        yield from (f"{name}={secrets.token_hex(32)}" for name in found.generated)
-    if found.needed:
+        yield from (f"{name}={secrets.token_hex(32)}" for name in draft.generated)
+    if draft.needed:
         yield "\n# The application seems to need these. Remove the #, and add the value."
-        yield from (f"#{name}=" for name in found.needed)
-    if found.optional:
+        yield from (f"#{name}=" for name in draft.needed)
+    if draft.optional:
         yield "\n# The project also reads these. Its own documentation says which you need."
-        yield fill(", ".join(found.optional), 100, initial_indent="# ", subsequent_indent="# ")
+        yield fill(", ".join(draft.optional), 100, initial_indent="# ", subsequent_indent="# ")

@@ -33,7 +33,7 @@ from flightmode.parts.app.project.rules.choose_dependency_file import list_packa
 from flightmode.parts.app.project.rules.committed_files import UNREADABLE, ProjectFiles
 
 _REQUIRES_TLS: Final = re.compile(r"ssl_require\s*=\s*(?!False)\w|sslmode.{0,60}\brequire\b")
-_GIVEN: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
+_PREDEFINED: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
 """Flightmode or systemd sets these."""
 
 
@@ -44,25 +44,27 @@ def describe_project(
 
     `django_settings` is the module that the user has chosen.  Raises ProjectUnfit.
     """
-    found, packages, modules = ProjectDescription(), list_packages(project), read_modules(project)
-    describe_unread_files(project, found)
-    found.gaps += warn_of_uninstalled_lists(project, packages)
-    describe_procfile(project, found)
-    describe_declared_server(project, found)
-    django = find_django(project, modules, found.command, django_settings)
+    draft = ProjectDescription()
+    packages = list_packages(project)
+    modules = read_modules(project)
+    describe_unread_files(project, draft)
+    draft.gaps += warn_of_uninstalled_lists(project, packages)
+    describe_procfile(project, draft)
+    describe_declared_server(project, draft)
+    django = find_django(project, modules, draft.command, django_settings)
     if django is None:
-        describe_flask_or_fastapi(project, modules, packages, found)
+        describe_flask_or_fastapi(project, modules, packages, draft)
     else:
-        describe_django(project, django, modules, packages, found)
+        describe_django(project, django, modules, packages, draft)
     if not read_procfile(project):
-        describe_workers(project, modules, packages, found)
-    warn_of_unstarted_work(project, packages, found)
-    variables, reads_database = _describe_variables(project, django, modules, packages, domains, found)
-    _list_other_variables(variables, production_env_overrides.describe_dotenv(project, variables, found), found)
-    uses_database = reads_database or any(re.search("^django$|sqlalchemy|sqlmodel", each) for each in packages)
-    describe_packages(project, packages, found, uses_database=uses_database)
-    describe_frontend(project, found)
-    return found
+        describe_workers(project, modules, packages, draft)
+    warn_of_unstarted_work(project, packages, draft)
+    variables, reads_database = _describe_variables(project, django, modules, packages, domains, draft)
+    _list_other_variables(variables, production_env_overrides.describe_dotenv(project, variables, draft), draft)
+    uses_database = reads_database or any(re.search("^django$|sqlalchemy|sqlmodel", package) for package in packages)
+    describe_packages(project, packages, draft, uses_database=uses_database)
+    describe_frontend(project, draft)
+    return draft
 
 
 def describe_image(
@@ -76,50 +78,52 @@ def describe_image(
 
     `own_ports` has the key of each port that Flightmode uses.
     """
-    found = ProjectDescription(image.declared.dockerfile, image_commands.list_build_options(image))
-    describe_unread_files(project, found)
-    packages = _list_image_packages(project, image, found)
+    draft = ProjectDescription(image.declared.dockerfile, image_commands.list_build_options(image))
+    describe_unread_files(project, draft)
+    packages = _list_image_packages(project, image, draft)
     modules = read_modules(image.files)
-    image_commands.describe_declared_processes(project, image, found)
+    image_commands.describe_declared_processes(project, image, draft)
     chosen = django_settings or _find_image_settings(project, image)
     django = find_django(image.files, modules, image_commands.read_start_text(image), chosen)
     if django is not None:
-        describe_django(image.files, django, modules, packages, found)
+        describe_django(image.files, django, modules, packages, draft)
     elif modules:
-        describe_flask_or_fastapi(image.files, modules, packages, found)
-    if modules and not found.workers:
+        describe_flask_or_fastapi(image.files, modules, packages, draft)
+    if modules and not draft.workers:
         is_in_place = image_commands.is_project_in_workdir(project, image)
-        describe_workers(project if is_in_place else image.files, modules, packages, found)
-    warn_of_unstarted_work(project, packages, found)
-    if not found.command:
-        found.guesses.append(
+        describe_workers(project if is_in_place else image.files, modules, packages, draft)
+    warn_of_unstarted_work(project, packages, draft)
+    if not draft.command:
+        draft.guesses.append(
             "No Django, Flask or FastAPI application was found below the image's WORKDIR. Left to you: its variables "
             "besides PORT and DATABASE_URL, its workers, [app.static], and app.check_path if `/` is no page."
         )
     # An image that installs the project as a package has its modules in a place that no COPY names.
     modules = modules or read_modules(project)
-    of_scripts = image_commands.list_script_variables(image)
-    variables, _ = _describe_variables(project, django, modules, packages, domains, found, of_scripts)
-    in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, found)
-    _list_other_variables([use for use in variables if use not in of_scripts], in_dotenv | set(image.stage.env), found)
-    image_commands.adapt_commands(image, found)
-    image_commands.describe_port(image, own_ports, found)
-    if "CELERY_BROKER_URL" in found.environment and "redis" in found.python_packages:
-        found.gaps.append("Celery gets a queue in Redis, but the project does not list redis. Install it in the image.")
-    found.python_packages = []
-    return found
+    script_variables = image_commands.list_script_variables(image)
+    variables, _ = _describe_variables(project, django, modules, packages, domains, draft, script_variables)
+    in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, draft)
+    _list_other_variables(
+        [use for use in variables if use not in script_variables], in_dotenv | set(image.stage.env), draft
+    )
+    image_commands.adapt_commands(image, draft)
+    image_commands.describe_port(image, own_ports, draft)
+    if "CELERY_BROKER_URL" in draft.environment and "redis" in draft.python_packages:
+        draft.gaps.append("Celery gets a queue in Redis, but the project does not list redis. Install it in the image.")
+    draft.python_packages = []
+    return draft
 
 
-def _list_image_packages(project: ProjectFiles, image: ProjectImage, found: ProjectDescription) -> frozenset[str]:
+def _list_image_packages(project: ProjectFiles, image: ProjectImage, draft: ProjectDescription) -> frozenset[str]:
     """The Dockerfile installs the packages, so a project need not list any.  A list that can't be read is noted."""
     lists = (path for path in project.list_paths() if re.search(r"(^|/)(requirements\.txt|pyproject\.toml)$", path))
     folders = (project.path_from_root(posixpath.dirname(path)) for path in lists)
     for files in (project, image.files, *(ProjectFiles(project.files, folder) for folder in folders)):
         try:
             return list_packages(files)
-        except ProjectUnfit as unfit:
-            if unfit.case == UNREADABLE:
-                found.note_unreadable(unfit)
+        except ProjectUnfit as error:
+            if error.case == UNREADABLE:
+                draft.note_unreadable(error)
     return frozenset()
 
 
@@ -134,35 +138,35 @@ def _describe_variables(
     modules: dict[str, ProjectModule],
     packages: frozenset[str],
     domains: Sequence[str],
-    found: ProjectDescription,
-    of_scripts: Sequence[EnvVariableUse] = (),
+    draft: ProjectDescription,
+    script_variables: Sequence[EnvVariableUse] = (),
 ) -> tuple[list[EnvVariableUse], bool]:
     """Give values to the variables.  Returns all that are read, and whether the database's address is among them."""
     settings = list(modules.values() if django is None else django.settings)
-    source = "\n".join(each.text for each in settings)
-    variables = [each for module in settings for each in find_variables(module)]
+    source = "\n".join(module.text for module in settings)
+    variables = [use for module in settings for use in find_variables(module)]
     read_by_code = {use.name for use in variables}
-    variables += (use for use in of_scripts if use.name not in read_by_code)
+    variables += (use for use in script_variables if use.name not in read_by_code)
     if django is not None and uses_heroku_helper(django):
         variables += (EnvVariableUse(name) for name in ("DATABASE_URL", "SECRET_KEY"))
     elif "from_prefixed_env()" in source:
         names = ("FLASK_SECRET_KEY", "FLASK_SQLALCHEMY_DATABASE_URI")
         variables += (EnvVariableUse(name) for name in names)
     scheme = service_url_variables.choose_url_scheme(packages, source)
-    reads_database = service_url_variables.describe_database(variables, scheme, found)
+    reads_database = service_url_variables.describe_database(variables, scheme, draft)
     if _REQUIRES_TLS.search(source) or (django is not None and uses_heroku_helper(django)):
-        found.requires_tls = True
-        found.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
-    service_url_variables.describe_redis(variables, packages, source, found)
-    service_url_variables.describe_site(variables, domains, found)
-    production_env_overrides.set_production_variables(variables, source, found)
-    unset = [each for each in variables if each.name not in _GIVEN]
-    production_env_overrides.describe_declared_values(project, unset, found)
+        draft.requires_tls = True
+        draft.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
+    service_url_variables.describe_redis(variables, packages, source, draft)
+    service_url_variables.describe_site(variables, domains, draft)
+    production_env_overrides.set_production_variables(variables, source, draft)
+    unset = [use for use in variables if use.name not in _PREDEFINED]
+    production_env_overrides.describe_declared_values(project, unset, draft)
     return variables, reads_database
 
 
-def _list_other_variables(variables: Sequence[EnvVariableUse], in_dotenv: set[str], found: ProjectDescription) -> None:
-    known = {*_GIVEN, *found.environment, *found.generated, *in_dotenv}
-    others = [each for each in variables if each.name not in known]
-    found.needed = sorted({each.name for each in others if each.is_required})
-    found.optional = sorted({each.name for each in others} - set(found.needed))
+def _list_other_variables(variables: Sequence[EnvVariableUse], in_dotenv: set[str], draft: ProjectDescription) -> None:
+    known = {*_PREDEFINED, *draft.environment, *draft.generated, *in_dotenv}
+    others = [use for use in variables if use.name not in known]
+    draft.needed = sorted({use.name for use in others if use.is_required})
+    draft.optional = sorted({use.name for use in others} - set(draft.needed))

@@ -1,4 +1,4 @@
-"""The draft that `init --app` makes from a project's files."""
+"""The draft of [app] that `init --app` derives from a project's files."""
 
 from dataclasses import dataclass, field
 
@@ -53,6 +53,7 @@ class ProjectDescription:
     unreadable: list[str] = field(default_factory=list)
     """A sentence for each file that can't be parsed, so that the draft lacks what it declares."""
     guesses: list[str] = field(default_factory=list)
+    """A sentence for each decision, which `init` shows to the user."""
     gaps: list[str] = field(default_factory=list)
     """What the draft lacks, each with its remedy.  Only `deploy` judges what the settings become."""
 

@@ -42,7 +42,7 @@ class DjangoProject:
     default: str
     """The module that manage.py names."""
     settings: tuple[ProjectModule, ...]
-    """That module, behind the modules from which it imports."""
+    """That module and those from which it imports, in the order in which their assignments take effect."""
 
     @property
     def root(self) -> str:
@@ -50,34 +50,79 @@ class DjangoProject:
 
     def find_setting(self, name: str) -> ast.expr | None:
         """Return the last assignment to a setting."""
-        every = (v for m in self.settings for key, v in m.list_assignments() if key == name)
-        return next(reversed(list(every)), None)
+        values = (value for module in self.settings for key, value in module.list_assignments() if key == name)
+        return next(reversed(list(values)), None)
 
     def has_matching_string(self, pattern: str) -> bool:
         """Whether a string in the settings matches."""
-        texts = (text for each in self.settings for text in list_string_literals(each.tree))
-        return any(re.fullmatch(pattern, each) for each in texts)
+        texts = (text for module in self.settings for text in list_string_literals(module.tree))
+        return any(re.fullmatch(pattern, text) for text in texts)
 
 
 def find_django(
     project: ProjectFiles, modules: dict[str, ProjectModule], command: str, chosen: str
 ) -> DjangoProject | None:
     """Find the settings: those `chosen`, in the web command, declared, or for production."""
-    managers = (each for each in modules.values() if posixpath.basename(each.path) == "manage.py")
-    manage = next((each for each in managers if "django" in each.text.lower()), None)
+    managers = (module for module in modules.values() if posixpath.basename(module.path) == "manage.py")
+    manage = next((candidate for candidate in managers if "django" in candidate.text.lower()), None)
     if manage is None:
         return None
     root = posixpath.dirname(manage.path)
-    entries = [manage, *(e for e in modules.values() if e.path.endswith(("wsgi.py", "asgi.py")))]
-    default = next((found[1] for each in entries if (found := _DEFAULT.search(each.text))), "")
+    entries = [manage, *(entry for entry in modules.values() if entry.path.endswith(("wsgi.py", "asgi.py")))]
+    default = next((match[1] for entry in entries if (match := _DEFAULT.search(entry.text))), "")
     named = _CHOSEN.search(command)
     name = chosen or (named[1] if named else _guess_settings_module(project, modules, default, root))
     module = find_module(modules, name, root) if name else None
     settings = _follow_imports(modules, module, root, set())
-    if any(dotted_module_name(e.path).endswith(_FOR_PRODUCTION) for e in settings[:-1]):
+    if any(dotted_module_name(imported.path).endswith(_FOR_PRODUCTION) for imported in settings[:-1]):
         # A package's __init__.py may import either, by a variable.
-        settings = [each for each in settings if not _OF_ANOTHER_STAGE.search(each.path)]
+        settings = [imported for imported in settings if not _OF_ANOTHER_STAGE.search(imported.path)]
     return DjangoProject(manage.path, name, default, tuple(settings))
+
+
+def describe_django(
+    project: ProjectFiles,
+    django: DjangoProject,
+    modules: dict[str, ProjectModule],
+    packages: frozenset[str],
+    draft: ProjectDescription,
+) -> None:
+    """Add the settings module, the server, the migration and the static files."""
+    manage = sh(t"python {django.manage}")
+    if django.name:
+        draft.guesses.append(f"This is a Django project, with the settings {django.name}.")
+        draft.environment[SETTINGS_VARIABLE] = django.name
+    else:
+        draft.gaps.append(
+            "The project does not say which Django settings are for production. "
+            f'Write {SETTINGS_VARIABLE} = "PACKAGE.MODULE" into [app.environment].'
+        )
+    draft.lacks_settings = not django.default
+    draft.lacks_retry_middleware = not django.has_matching_string(re.escape(RETRY_MIDDLEWARE))
+    if django.root:
+        draft.environment["PYTHONPATH"] = django.root
+    draft.command = draft.command or _choose_server(django, modules, packages)
+    if not draft.migrate:
+        draft.migrate.append(f"{manage} migrate --noinput")
+        if django.has_matching_string(r"django\.core\.cache\.backends\.db\..*"):
+            draft.migrate.append(f"{manage} createcachetable")
+    if django.has_matching_string(r"django\.contrib\.staticfiles.*"):
+        _describe_static(project, django, manage, draft)
+
+
+def uses_heroku_helper(django: DjangoProject) -> bool:
+    """Whether django-heroku sets the database, the secret key, the hosts and the static files."""
+    calls = (node for module in django.settings for node in ast.walk(module.tree) if isinstance(node, ast.Call))
+    return any(re.fullmatch(r"django_(on_)?heroku\.settings", dotted_name(call.func)) for call in calls)
+
+
+def build_wsgi_command(target: str) -> str:
+    """Return gunicorn's command.  Threads keep a worker answering while its requests wait for a failover."""
+    return sh(t"gunicorn {target} --bind 127.0.0.1:$PORT --workers 2 --threads 25 --timeout 60")
+
+
+def build_asgi_command(target: str) -> str:
+    return sh(t"uvicorn {target} --host 127.0.0.1 --port $PORT --workers 2")
 
 
 def _guess_settings_module(project: ProjectFiles, modules: dict[str, ProjectModule], default: str, root: str) -> str:
@@ -87,17 +132,17 @@ def _guess_settings_module(project: ProjectFiles, modules: dict[str, ProjectModu
         return name
     if default:
         return _find_production_settings(modules, default, root)
-    paths = (e.path for e in modules.values() if re.search(r"(?m)^INSTALLED_APPS\b[^+\n]*=", e.text))
-    names = [dotted_module_name(each, root) for each in paths]
-    names = [each for each in names if not NOT_FOR_PRODUCTION.search(each)]
+    paths = (module.path for module in modules.values() if re.search(r"(?m)^INSTALLED_APPS\b[^+\n]*=", module.text))
+    names = [dotted_module_name(path, root) for path in paths]
+    names = [dotted for dotted in names if not NOT_FOR_PRODUCTION.search(dotted)]
     return _find_production_settings(modules, names[0], root) if len(names) == 1 else ""
 
 
 def _find_production_settings(modules: dict[str, ProjectModule], default: str, root: str) -> str:
     package = default.rpartition(".")[0]
     forms = ("{d}.{w}", "{d}_{w}", "{p}.settings_{w}", "{p}.{w}_settings", "{p}.{w}")
-    names = (form.format(d=default, p=package, w=w) for w in _FOR_PRODUCTION for form in forms)
-    return next((each for each in names if find_module(modules, each, root)), default)
+    names = (form.format(d=default, p=package, w=word) for word in _FOR_PRODUCTION for form in forms)
+    return next((name for name in names if find_module(modules, name, root)), default)
 
 
 def _follow_imports(
@@ -106,7 +151,9 @@ def _follow_imports(
     if module is None or module.path in seen:
         return []
     seen.add(module.path)
-    before, after, folder = (list[ProjectModule](), list[ProjectModule](), posixpath.dirname(module.path))
+    before = list[ProjectModule]()
+    after = list[ProjectModule]()
+    folder = posixpath.dirname(module.path)
     first = next((value.lineno for _, value in module.list_assignments()), 0)
     for node in ast.walk(module.tree):
         if isinstance(node, ast.ImportFrom):
@@ -123,65 +170,27 @@ def _follow_imports(
     return [*before, module, *after]
 
 
-def describe_django(
-    project: ProjectFiles,
-    django: DjangoProject,
-    modules: dict[str, ProjectModule],
-    packages: frozenset[str],
-    found: ProjectDescription,
-) -> None:
-    """Add the settings module, the server, the migration and the static files."""
-    manage = sh(t"python {django.manage}")
-    if django.name:
-        found.guesses.append(f"This is a Django project, with the settings {django.name}.")
-        found.environment[SETTINGS_VARIABLE] = django.name
-    else:
-        found.gaps.append(
-            "The project does not say which Django settings are for production. "
-            f'Write {SETTINGS_VARIABLE} = "PACKAGE.MODULE" into [app.environment].'
-        )
-    found.lacks_settings = not django.default
-    found.lacks_retry_middleware = not django.has_matching_string(re.escape(RETRY_MIDDLEWARE))
-    if django.root:
-        found.environment["PYTHONPATH"] = django.root
-    found.command = found.command or _choose_server(django, modules, packages)
-    if not found.migrate:
-        found.migrate.append(f"{manage} migrate --noinput")
-        if django.has_matching_string(r"django\.core\.cache\.backends\.db\..*"):
-            found.migrate.append(f"{manage} createcachetable")
-    if django.has_matching_string(r"django\.contrib\.staticfiles.*"):
-        _describe_static(project, django, manage, found)
-
-
 def _choose_server(django: DjangoProject, modules: dict[str, ProjectModule], packages: frozenset[str]) -> str:
     def find(kind: str) -> str:
         setting = django.find_setting(f"{kind.upper()}_APPLICATION")
         if named := read_constant(setting):
             return ":".join(named.rsplit(".", 1))
-        paths = (each for each in modules if posixpath.basename(each) == f"{kind}.py")
-        return next((f"{dotted_module_name(each, django.root)}:application" for each in paths), "")
+        paths = (path for path in modules if posixpath.basename(path) == f"{kind}.py")
+        return next((f"{dotted_module_name(path, django.root)}:application" for path in paths), "")
 
-    wsgi, asgi = find("wsgi"), find("asgi")
+    wsgi = find("wsgi")
+    asgi = find("asgi")
     if asgi and (packages & WEBSOCKET_PACKAGES or not wsgi):
         return build_asgi_command(asgi)
     return build_wsgi_command(wsgi) if wsgi else ""
 
 
-def build_wsgi_command(target: str) -> str:
-    """Threads keep a worker answering while its requests wait for a failover."""
-    return sh(t"gunicorn {target} --bind 127.0.0.1:$PORT --workers 2 --threads 25 --timeout 60")
-
-
-def build_asgi_command(target: str) -> str:
-    return sh(t"uvicorn {target} --host 127.0.0.1 --port $PORT --workers 2")
-
-
-def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, found: ProjectDescription) -> None:
+def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, draft: ProjectDescription) -> None:
     values = evaluate_paths(django.settings)
     if uses_heroku_helper(django):
         values |= {"STATIC_ROOT": posixpath.join(ROOT, django.root, "staticfiles")}
     elif django.find_setting("STATIC_ROOT") is None:
-        found.gaps.append(
+        draft.gaps.append(
             "The settings have no STATIC_ROOT, so the site will have no CSS. "
             'Add STATIC_ROOT = BASE_DIR / "staticfiles", and name it in [app.static].'
         )
@@ -189,29 +198,23 @@ def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, 
     folder = posixpath.normpath(posixpath.join(ROOT, values.get("STATIC_ROOT") or "/"))
     is_disabled = platform_files.find_production_value(project, "DISABLE_COLLECTSTATIC") not in ("", "0")
     if is_disabled and has_files(project, folder.removeprefix(f"{ROOT}/")):
-        found.guesses.append("The collected static files are in git, so no build collects them.")
-    elif not any("collectstatic" in each for each in found.build):
-        found.build.append(f"{manage} collectstatic --noinput")
+        draft.guesses.append("The collected static files are in git, so no build collects them.")
+    elif not any("collectstatic" in command for command in draft.build):
+        draft.build.append(f"{manage} collectstatic --noinput")
     offline = django.find_setting("COMPRESS_OFFLINE")
     if offline and read_constant(offline) != "False":
-        found.build.append(f"{manage} compress --force")
+        draft.build.append(f"{manage} compress --force")
     url = values.get("STATIC_URL", "").strip("/")
-    if any(_IN_A_BUCKET.search(each.text) for each in django.settings):
+    if any(_IN_A_BUCKET.search(module.text) for module in django.settings):
         return
     if folder.startswith(f"{ROOT}/") and re.fullmatch(r"\w[\w/-]*", url):
-        found.static[f"/{url}/"] = folder.removeprefix(f"{ROOT}/")
-    elif found.dockerfile and _is_absolute_in_image(folder, url):
-        found.static[f"/{url}/"] = folder
+        draft.static[f"/{url}/"] = folder.removeprefix(f"{ROOT}/")
+    elif draft.dockerfile and _is_absolute_in_image(folder, url):
+        draft.static[f"/{url}/"] = folder
     else:
-        found.guesses.append("STATIC_ROOT or STATIC_URL is unclear, or outside the project. Fill in [app.static].")
+        draft.guesses.append("STATIC_ROOT or STATIC_URL is unclear, or outside the project. Fill in [app.static].")
 
 
 def _is_absolute_in_image(folder: str, url: str) -> bool:
     """A path that climbs out of the project's directory still begins as `ROOT` does, and is unknown."""
     return folder.split("/")[1] not in ("", ROOT.split("/")[1]) and bool(re.fullmatch(r"\w[\w/-]*", url))
-
-
-def uses_heroku_helper(django: DjangoProject) -> bool:
-    """Whether django-heroku sets the database, the secret key, the hosts and the static files."""
-    calls = (e for m in django.settings for e in ast.walk(m.tree) if isinstance(e, ast.Call))
-    return any(re.fullmatch(r"django_(on_)?heroku\.settings", dotted_name(e.func)) for e in calls)

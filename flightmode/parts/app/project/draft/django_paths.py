@@ -45,9 +45,9 @@ def _evaluate_path_node(node: ast.AST, values: Mapping[str, str]) -> str:
             return posixpath.normpath(_evaluate_path_node(inner, values) + "/.." * (up + 1))
         case ast.JoinedStr(parts):
             # An unknown start of STATIC_URL is a prefix for sites that are not at the root.
-            inner_parts = (getattr(e, "value", e) if hasattr(e, "conversion") else e for e in parts)
+            inner_parts = (getattr(part, "value", part) if hasattr(part, "conversion") else part for part in parts)
             return "".join(
-                "" if dotted_name(each).endswith(".path") else _evaluate_path_node(each, values) for each in inner_parts
+                "" if dotted_name(part).endswith(".path") else _evaluate_path_node(part, values) for part in inner_parts
             )
         case ast.BoolOp(ast.Or(), [*_, last]):
             return _evaluate_path_node(last, values)
@@ -60,9 +60,9 @@ def _evaluate_call(call: ast.Call, values: Mapping[str, str]) -> str:
     whole = dotted_name(call.func)
     name = whole.rpartition(".")[2]
     if ("env" in whole and name != "Path") or whole == "config":
-        defaults = [*call.args[1:], *(e.value for e in call.keywords if e.arg == "default")]
+        defaults = [*call.args[1:], *(keyword.value for keyword in call.keywords if keyword.arg == "default")]
         return _evaluate_path_node(defaults[0], values)
-    given = [_evaluate_path_node(each, values) for each in call.args]
+    given = [_evaluate_path_node(argument, values) for argument in call.args]
     if isinstance(call.func, ast.Attribute) and name in ("resolve", "absolute", "joinpath"):
         return posixpath.join(_evaluate_path_node(call.func.value, values), *given)
     if name in _UNCHANGED or whole.endswith("path.join") or whole == "join":

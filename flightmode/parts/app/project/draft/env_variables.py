@@ -47,9 +47,9 @@ def find_variables(module: ProjectModule) -> Iterator[EnvVariableUse]:
         if isinstance(node, ast.ClassDef):
             yield from _read_pydantic_fields(node)
         elif name := _extract_variable_name(node):
-            around = module.list_ancestors(node)
-            if not any(isinstance(e, ast.ClassDef) and _OTHER_STAGE.match(e.name) for e in around):
-                yield _build_variable_use(module, name, node, around)
+            ancestors = module.list_ancestors(node)
+            if not any(isinstance(outer, ast.ClassDef) and _OTHER_STAGE.match(outer.name) for outer in ancestors):
+                yield _build_variable_use(module, name, node, ancestors)
 
 
 def _extract_variable_name(node: ast.AST) -> str:
@@ -60,7 +60,7 @@ def _extract_variable_name(node: ast.AST) -> str:
         case ast.Compare(left, [ast.In() | ast.NotIn()], [right]):
             key = left if dotted_name(right).endswith("environ") else None
         case ast.Call(function, [], words) if _READS_DATABASE_URL.fullmatch(dotted_name(function)):
-            named = (each.value for each in words if each.arg in ("env", "var"))
+            named = (keyword.value for keyword in words if keyword.arg in ("env", "var"))
             key = next(named, ast.Constant("DATABASE_URL"))
         case ast.Call(function, [first, *_]):
             called = dotted_name(function)
@@ -71,18 +71,19 @@ def _extract_variable_name(node: ast.AST) -> str:
     return name if _NAME.fullmatch(name) else ""
 
 
-def _build_variable_use(module: ProjectModule, name: str, node: ast.AST, around: list[ast.AST]) -> EnvVariableUse:
+def _build_variable_use(module: ProjectModule, name: str, node: ast.AST, ancestors: list[ast.AST]) -> EnvVariableUse:
     called = dotted_name(node.func) if isinstance(node, ast.Call) else ""
-    keys, default = _list_setting_keys([node, *around]), _find_default(module, name, node)
+    keys = _list_setting_keys([node, *ancestors])
+    default = _find_default(module, name, node)
     is_strict = isinstance(node, ast.Subscript) or bool(_STRICT_READER.fullmatch(called))
-    whole = [node, *(each for each in around if isinstance(each, ast.expr))]
-    user = around[1] if isinstance(around[0], ast.BoolOp) else around[0]
+    whole = [node, *(outer for outer in ancestors if isinstance(outer, ast.expr))]
+    user = ancestors[1] if isinstance(ancestors[0], ast.BoolOp) else ancestors[0]
     is_kept = isinstance(user, ast.Assign) or dotted_name(getattr(user, "func", None)) == "bool"
     return EnvVariableUse(
         name,
         keys,
         read_constant(default),
-        is_strict and default is None and not any(isinstance(e, _CONDITIONS) for e in around),
+        is_strict and default is None and not any(isinstance(outer, _CONDITIONS) for outer in ancestors),
         ast.unparse(whole[:4][-1]),
         is_kept and (isinstance(node, ast.Subscript) or bool(_PLAIN_READER.search(called))),
     )
@@ -94,11 +95,11 @@ def _find_default(module: ProjectModule, name: str, node: ast.AST) -> ast.AST | 
         return parent.values[-1]
     if not isinstance(node, ast.Call):
         return None
-    given = [*node.args[1:], *(each.value for each in node.keywords if each.arg == "default")]
+    given = [*node.args[1:], *(keyword.value for keyword in node.keywords if keyword.arg == "default")]
     # django-environ also takes defaults as Env(DEBUG=(bool, False)).
-    for each in module.parents if f"{name}=(" in module.text else ():
-        if isinstance(each, ast.keyword) and each.arg == name and isinstance(each.value, ast.Tuple):
-            given += each.value.elts[1:]
+    for candidate in module.parents if f"{name}=(" in module.text else ():
+        if isinstance(candidate, ast.keyword) and candidate.arg == name and isinstance(candidate.value, ast.Tuple):
+            given += candidate.value.elts[1:]
     return given[0] if given else None
 
 
@@ -128,21 +129,22 @@ def _list_target_keys(target: ast.expr) -> list[str]:
 
 def _read_pydantic_fields(kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
     """Yield the fields of a class of pydantic-settings."""
-    bases = [dotted_name(each) for each in kind.bases]
-    if _OTHER_STAGE.match(kind.name) or not any(each.endswith("Settings") for each in bases):
+    bases = [dotted_name(base) for base in kind.bases]
+    if _OTHER_STAGE.match(kind.name) or not any(base.endswith("Settings") for base in bases):
         return
     prefix = re.search(r"env_prefix'?\s*[=:]\s*'(\w*)'", ast.unparse(kind))
-    for each in kind.body:
-        if not isinstance(each, ast.AnnAssign) or "ClassVar" in ast.unparse(each.annotation):
+    for statement in kind.body:
+        if not isinstance(statement, ast.AnnAssign) or "ClassVar" in ast.unparse(statement.annotation):
             continue
-        key, default = dotted_name(each.target), each.value
+        key = dotted_name(statement.target)
+        default = statement.value
         name = f"{prefix[1] if prefix else ''}{key}"
         if isinstance(default, ast.Call) and dotted_name(default.func).endswith("Field"):
             words = {word.arg: word.value for word in default.keywords}
-            aliases = (read_constant(words.get(e)) for e in ("validation_alias", "alias", "env"))
+            aliases = (read_constant(words.get(option)) for option in ("validation_alias", "alias", "env"))
             name = next(filter(None, aliases), name)
             default = next(iter(default.args), words.get("default") or words.get("default_factory"))
         is_required = default is None or read_constant(default) == "Ellipsis"
         if _NAME.fullmatch(name.upper()) and key != "model_config":
             text = None if is_required else read_constant(default)
-            yield EnvVariableUse(name.upper(), (key,), text, is_required, ast.unparse(each.annotation))
+            yield EnvVariableUse(name.upper(), (key,), text, is_required, ast.unparse(statement.annotation))

@@ -43,25 +43,25 @@ def find_missing_programs(commands: Iterable[str], packages: frozenset[str], *, 
 
 
 def describe_packages(
-    project: ProjectFiles, packages: frozenset[str], found: ProjectDescription, *, uses_database: bool
+    project: ProjectFiles, packages: frozenset[str], draft: ProjectDescription, *, uses_database: bool
 ) -> None:
     """Add the server, the database's driver, and Debian's libraries."""
-    commands = (found.command, *found.workers.values())
-    found.python_packages += find_missing_programs(commands, packages, is_complete=True)
-    may_use_websockets = packages & WEBSOCKET_PACKAGES or "uvicorn" in found.python_packages
-    if "uvicorn" in found.command and may_use_websockets and not packages & {"websockets", "wsproto"}:
+    commands = (draft.command, *draft.workers.values())
+    draft.python_packages += find_missing_programs(commands, packages, is_complete=True)
+    may_use_websockets = packages & WEBSOCKET_PACKAGES or "uvicorn" in draft.python_packages
+    if "uvicorn" in draft.command and may_use_websockets and not packages & {"websockets", "wsproto"}:
         # Without one of these, uvicorn takes a WebSocket for an ordinary request.
-        found.python_packages.append("websockets")
-    if uses_database and not any(each.startswith(_DRIVERS) for each in packages):
-        found.python_packages.append("psycopg2-binary")
-    if found.python_packages:
-        names = ", ".join(found.python_packages)
-        found.guesses.append(f"The project does not list {names}, so app.python_packages does.")
-    for name in sorted(packages.union(found.python_packages) & _DEBIAN.keys()):
+        draft.python_packages.append("websockets")
+    if uses_database and not any(package.startswith(_DRIVERS) for package in packages):
+        draft.python_packages.append("psycopg2-binary")
+    if draft.python_packages:
+        names = ", ".join(draft.python_packages)
+        draft.guesses.append(f"The project does not list {names}, so app.python_packages does.")
+    for name in sorted(packages.union(draft.python_packages) & _DEBIAN.keys()):
         if name != "psycopg" or "psycopg-binary" not in packages:
-            found.packages += _DEBIAN[name]
-    if any("compilemessages" in each for each in found.build):
-        found.packages.append("gettext")
-    lines = (each.partition("#")[0].strip() for each in project.read_text("Aptfile").split("\n"))
-    found.packages += (each for each in lines if re.fullmatch(r"[a-z0-9][a-z0-9.+-]+", each))
-    found.packages = list(dict.fromkeys(found.packages))
+            draft.packages += _DEBIAN[name]
+    if any("compilemessages" in command for command in draft.build):
+        draft.packages.append("gettext")
+    lines = (line.partition("#")[0].strip() for line in project.read_text("Aptfile").split("\n"))
+    draft.packages += (line for line in lines if re.fullmatch(r"[a-z0-9][a-z0-9.+-]+", line))
+    draft.packages = list(dict.fromkeys(draft.packages))

@@ -1,4 +1,4 @@
-"""Finds a front end that npm or one of its kind builds, and whose output is not in git."""
+"""Finds a front end that npm or a similar tool builds, and whose output is not in git."""
 
 import posixpath
 import re
@@ -25,11 +25,11 @@ _LOCAL_URL: Final = re.compile(
 )
 
 
-def describe_frontend(project: ProjectFiles, found: ProjectDescription) -> None:
+def describe_frontend(project: ProjectFiles, draft: ProjectDescription) -> None:
     """Add [app.frontend], or say that the user must."""
-    _describe_build_script(project, found)
-    if found.frontend:
-        found.lacks_frontend = ""
+    _describe_build_script(project, draft)
+    if draft.frontend:
+        draft.lacks_frontend = ""
 
 
 def list_unbuilt_scripts(project: ProjectFiles) -> Iterator[tuple[str, str | None]]:
@@ -51,16 +51,16 @@ def list_unbuilt_scripts(project: ProjectFiles) -> Iterator[tuple[str, str | Non
                 yield path, name
 
 
-def note_empty_folder(project: ProjectFiles, folder: str, found: ProjectDescription) -> None:
+def note_empty_folder(project: ProjectFiles, folder: str, draft: ProjectDescription) -> None:
     """Ask for [app.frontend] if the folder of the static files is for a front end's output."""
-    has_node = any(posixpath.basename(each) == "package.json" for each in project.list_paths())
+    has_node = any(posixpath.basename(path) == "package.json" for path in project.list_paths())
     if has_node and not has_files(project, folder):
-        found.lacks_frontend = _format_build_advice(f"The static folder {folder} is empty in git", folder)
+        draft.lacks_frontend = _format_build_advice(f"The static folder {folder} is empty in git", folder)
 
 
 def has_files(project: ProjectFiles, folder: str) -> bool:
     """Whether git has more in the folder than a file like .keep."""
-    return any(re.match(rf"{re.escape(folder)}/[^.]", each) for each in project.list_paths())
+    return any(re.match(rf"{re.escape(folder)}/[^.]", path) for path in project.list_paths())
 
 
 def _format_build_advice(why: str, output: str) -> str:
@@ -70,7 +70,7 @@ def _format_build_advice(why: str, output: str) -> str:
     )
 
 
-def _describe_build_script(project: ProjectFiles, found: ProjectDescription) -> None:
+def _describe_build_script(project: ProjectFiles, draft: ProjectDescription) -> None:
     for folder in _FOLDERS:
         script = find_nested_table(project.read_json(f"{folder}/package.json"), "scripts").get("build")
         if not script:
@@ -79,24 +79,24 @@ def _describe_build_script(project: ProjectFiles, found: ProjectDescription) -> 
         if not output or output.startswith(".") or output == "static":
             return
         if not has_files(project, output):
-            found.frontend = {"command": _build_command(project, folder), "output": output}
-            found.guesses.append(f"`deploy` builds the front end on this computer, into {output}.")
+            draft.frontend = {"command": _build_command(project, folder), "output": output}
+            draft.guesses.append(f"`deploy` builds the front end on this computer, into {output}.")
             if "vite" in str(script):
-                _describe_assets(_read_vite_config(project, folder), output, found)
+                _describe_assets(_read_vite_config(project, folder), output, draft)
         return
 
 
 def _read_vite_config(project: ProjectFiles, folder: str) -> str:
-    return "".join(project.read_text(f"{folder}/vite.config.{e}") for e in ("ts", "js", "mts", "mjs"))
+    return "".join(project.read_text(f"{folder}/vite.config.{suffix}") for suffix in ("ts", "js", "mts", "mjs"))
 
 
-def _describe_assets(config: str, output: str, found: ProjectDescription) -> None:
+def _describe_assets(config: str, output: str, draft: ProjectDescription) -> None:
     """Vite's files have new names in each release, so the entry must keep the old ones."""
     base = re.search(r"""\bbase:\s*["'](/(?:[\w-]+/)*)["']""", config)
     if re.search(r"assetsDir|FileNames|\blib:", config) or (re.search(r"\bbase\b", config) and not base):
-        found.guesses.append(f"Name the folder of the assets of {output} in [app.static].")
-    elif not (prefix := f"{base[1] if base else '/'}assets/").startswith(tuple(found.static)):
-        found.static[prefix] = f"{output}/assets"
+        draft.guesses.append(f"Name the folder of the assets of {output} in [app.static].")
+    elif not (prefix := f"{base[1] if base else '/'}assets/").startswith(tuple(draft.static)):
+        draft.static[prefix] = f"{output}/assets"
 
 
 def _find_output_folder(project: ProjectFiles, folder: str, script: str) -> str:
@@ -111,7 +111,7 @@ def _find_output_folder(project: ProjectFiles, folder: str, script: str) -> str:
 
 def _build_command(project: ProjectFiles, folder: str) -> str:
     places = (folder, f"{folder}/..")
-    locks = (each for place in places for each in _TOOLS if project.has_file(f"{place}/{each}"))
+    locks = (lock for place in places for lock in _TOOLS if project.has_file(f"{place}/{lock}"))
     install = _TOOLS.get(next(locks, ""), "npm install")
     # The front end has the same origin as its API, so a URL for development becomes a path.
     urls = _LOCAL_URL.findall(project.read_text(f"{folder}/.env"))

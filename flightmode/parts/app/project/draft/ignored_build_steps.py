@@ -54,6 +54,19 @@ class SourceBuild:
     has_frontend: bool
 
 
+def describe_unused_hooks(project: ProjectFiles, *commands: str) -> Iterator[str]:
+    """Yield a warning for each of Heroku's build hooks that none of the commands names.
+
+    They don't run by default, because many migrate the database, and all machines build at the same time.
+    """
+    for hook in ("bin/pre_compile", "bin/post_compile"):
+        if project.has_file(hook) and not any(hook in command for command in commands):
+            yield (
+                f"{hook} does not run here. Add `bash {hook}` to `app.build`, or to `app.migrate` if it only "
+                f"changes the database. If you don't need it, end `app.build` with `# {hook}`."
+            )
+
+
 def describe_ignored_steps(project: ProjectFiles, build: SourceBuild) -> list[str]:
     """Return one warning that names each file with its ignored steps, or nothing."""
     declared = {**_read_dockerfile(project, build), **_read_platform_files(project, build)}

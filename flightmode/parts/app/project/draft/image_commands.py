@@ -35,7 +35,7 @@ def list_script_variables(image: ProjectImage) -> list[EnvVariableUse]:
     return [EnvVariableUse(name) for name in re.findall(r"\$\{?([A-Z][A-Z0-9_]+)", read_start_text(image))]
 
 
-def describe_declared_processes(project: ProjectFiles, image: ProjectImage, found: ProjectDescription) -> None:
+def describe_declared_processes(project: ProjectFiles, image: ProjectImage, draft: ProjectDescription) -> None:
     """Add the workers and the migration of the file that names the image, or else those of the Procfile."""
     workers = image.declared.workers
     release = image.declared.release_command
@@ -44,9 +44,9 @@ def describe_declared_processes(project: ProjectFiles, image: ProjectImage, foun
         workers.pop("web", "")
         release = workers.pop("release", "")
     for name, command in workers.items():
-        add_worker(found, name, command)
+        add_worker(draft, name, command)
     if release:
-        found.migrate.append(release)
+        draft.migrate.append(release)
 
 
 def is_project_in_workdir(project: ProjectFiles, image: ProjectImage) -> bool:
@@ -55,36 +55,36 @@ def is_project_in_workdir(project: ProjectFiles, image: ProjectImage) -> bool:
     return any(map(image.files.has_file, sources))
 
 
-def adapt_commands(image: ProjectImage, found: ProjectDescription) -> None:
+def adapt_commands(image: ProjectImage, draft: ProjectDescription) -> None:
     """Replace what the readers have guessed for a build from source."""
     stage = image.stage
-    guessed_server = _reach_programs(image, found.command)
-    found.command = IMAGE_COMMAND
+    guessed_server = _reach_programs(image, draft.command)
+    draft.command = IMAGE_COMMAND
     if _lacks_command(image):
-        found.command = image.declared.web_command or guessed_server or IMAGE_COMMAND
-        if found.command == IMAGE_COMMAND:
-            found.start_gaps.append(
+        draft.command = image.declared.web_command or guessed_server or IMAGE_COMMAND
+        if draft.command == IMAGE_COMMAND:
+            draft.start_gaps.append(
                 f"{image.declared.dockerfile} has no CMD. Unless its base image starts your web server, "
                 "write that into app.command."
             )
     elif image.declared.web_command and image.find_development_sign(image.start_command):
-        found.command = image.declared.web_command
-    found.migrate = [_reach_programs(image, command) for command in found.migrate]
-    found.workers = {name: _reach_programs(image, command) for name, command in found.workers.items()}
+        draft.command = image.declared.web_command
+    draft.migrate = [_reach_programs(image, command) for command in draft.migrate]
+    draft.workers = {name: _reach_programs(image, command) for name, command in draft.workers.items()}
     for name in ("PYTHONPATH", "FLASK_APP"):
         if name in stage.env:
-            found.environment.pop(name, None)
+            draft.environment.pop(name, None)
     entrypoint = format_command(stage.entrypoint)
-    has_commands = found.migrate or found.workers
+    has_commands = draft.migrate or draft.workers
     if has_commands and stage.entrypoint[1:2] != ("-c",) and _SERVER.search(f"{entrypoint} "):
         # Each command would become that server's arguments.
-        found.entrypoint = []
-        found.command = image.start_command
-        found.guesses.append("The ENTRYPOINT is the web server. It moves to app.command, so that other commands run.")
-    _describe_static(image, found)
-    _warn_of_start(image, found)
-    if not found.migrate:
-        found.guesses.append("Left to you: app.migrate, if the application has migrations.")
+        draft.entrypoint = []
+        draft.command = image.start_command
+        draft.guesses.append("The ENTRYPOINT is the web server. It moves to app.command, so that other commands run.")
+    _describe_static(image, draft)
+    _warn_of_start(image, draft)
+    if not draft.migrate:
+        draft.guesses.append("Left to you: app.migrate, if the application has migrations.")
 
 
 def _lacks_command(image: ProjectImage) -> bool:
@@ -113,23 +113,23 @@ def _reach_programs(image: ProjectImage, command: str) -> str:
     return " && ".join(prefix + step if _PLAIN_PROGRAM.match(step) else step for step in steps)
 
 
-def _describe_static(image: ProjectImage, found: ProjectDescription) -> None:
+def _describe_static(image: ProjectImage, draft: ProjectDescription) -> None:
     """Keep the static folders only if the image has them."""
-    collecting = [command for command in found.build if re.search("collectstatic|digest compile", command)]
+    collecting = [command for command in draft.build if re.search("collectstatic|digest compile", command)]
     runs = [run for stage in image.stage.list_needed_stages() for run in stage.runs]
     built = "\n".join((*runs, *(text for run in runs for text in image.read_scripts(run).values())))
     if collecting and not re.search("collectstatic|digest compile", built):
-        build = " && ".join(_reach_programs(image, command) for command in found.build)
-        folders = "".join(f', and "{url}" = "{folder}" into [app.static]' for url, folder in found.static.items())
-        found.lacks_static = (
+        build = " && ".join(_reach_programs(image, command) for command in draft.build)
+        folders = "".join(f', and "{url}" = "{folder}" into [app.static]' for url, folder in draft.static.items())
+        draft.lacks_static = (
             f"{image.declared.dockerfile} does not collect the static files, so the site will have no CSS. "
             f'Write build = "{build}" into [app]{folders}.'
         )
-        found.static = {}
-    found.build = []
+        draft.static = {}
+    draft.build = []
 
 
-def _warn_of_start(image: ProjectImage, found: ProjectDescription) -> None:
+def _warn_of_start(image: ProjectImage, draft: ProjectDescription) -> None:
     start = read_start_text(image)
     deeds = []
     if _MIGRATES.search(start):
@@ -144,7 +144,7 @@ def _warn_of_start(image: ProjectImage, found: ProjectDescription) -> None:
     prepared = "\n".join((entrypoint, *image.read_scripts(entrypoint).values()))
     if _MIGRATES.search(prepared) or _WRITES.search(prepared):
         remedy += ", and entrypoint = [] into [app.image]"
-    found.start_gaps.append(f"The image's start {', and '.join(deeds)}. {remedy}.")
+    draft.start_gaps.append(f"The image's start {', and '.join(deeds)}. {remedy}.")
 
 
 def _suggest_server(start: str) -> str:
@@ -153,30 +153,30 @@ def _suggest_server(start: str) -> str:
     return bind_to_localhost(lines[0].strip().removeprefix("exec ")) if len(lines) == 1 else ""
 
 
-def describe_port(image: ProjectImage, own_ports: Mapping[int, str], found: ProjectDescription) -> None:
+def describe_port(image: ProjectImage, own_ports: Mapping[int, str], draft: ProjectDescription) -> None:
     """Set `entry.port` to the image's, or say why it can't be.  `own_ports` has the key of each of Flightmode's."""
     path = image.declared.dockerfile
-    start = read_start_text(image) if found.command == IMAGE_COMMAND else found.command
-    start = "\n".join((start, *image.read_scripts(found.command).values()))
+    start = read_start_text(image) if draft.command == IMAGE_COMMAND else draft.command
+    start = "\n".join((start, *image.read_scripts(draft.command).values()))
     server = "\n".join(match[0] for match in _SERVER.finditer(start))
     fixed = [int(port) for port in _LISTENS.findall(server) if int(port) < 2**16]
     ports = [port for port in image.stage.ports if port in fixed] or fixed or list(image.stage.ports)
     usable = [port for port in ports if port >= 1024 and port not in own_ports]
     if usable:
-        found.port = usable[0]
-        source = f"{path} exposes" if found.port in image.stage.ports else "its web server listens on"
-        found.guesses.append(f"entry.port is {found.port}, because {source} that port.")
+        draft.port = usable[0]
+        source = f"{path} exposes" if draft.port in image.stage.ports else "its web server listens on"
+        draft.guesses.append(f"entry.port is {draft.port}, because {source} that port.")
     elif _PORT_VARIABLE.search(start):
         return
     elif not ports:
-        found.guesses.append(
+        draft.guesses.append(
             f"{path} exposes no port. Its web server must listen on entry.port, which it gets as $PORT."
         )
     else:
         why = f"is Flightmode's {own_ports[ports[0]]}" if ports[0] >= 1024 else "is below 1024, and so needs root"
         suggested = _suggest_server(start)
         remedy = f"write command = {suggested!r} into [app]" if "$PORT" in suggested else "see to it in app.command"
-        found.start_gaps.append(
+        draft.start_gaps.append(
             f"The image's port {ports[0]} {why}. Its web server must listen on entry.port, which it gets as $PORT: "
             f"{remedy}, or change {path}."
         )

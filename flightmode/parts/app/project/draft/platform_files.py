@@ -26,8 +26,8 @@ _NOT_PORTABLE: Final = re.compile(r"""[\s="':]/\w|\$(?!\{?PORT\b)|--reload|[;&|\
 
 def find_server_command(project: ProjectFiles) -> tuple[str, str] | None:
     """Return a file and its command for the web server, if that also works outside a container."""
-    every = ((path, text) for path, _, text in _list_commands(project) if _SERVER.match(text))
-    return next(every, None)
+    declarations = ((path, text) for path, _, text in _list_commands(project) if _SERVER.match(text))
+    return next(declarations, None)
 
 
 def find_worker_commands(project: ProjectFiles) -> dict[str, str]:
@@ -42,19 +42,19 @@ def find_worker_commands(project: ProjectFiles) -> dict[str, str]:
 def _list_commands(project: ProjectFiles) -> Iterator[tuple[str, str, str]]:
     """Yield the file, the process and the command.  Files for production come first."""
     run = find_nested_table(read_document(project, "heroku.yml"), "run")
-    every = [("heroku.yml", name, each) for name, each in run.items()]
+    declarations = [("heroku.yml", name, declared) for name, declared in run.items()]
     start = find_nested_table(read_document(project, "nixpacks.toml"), "start")
-    every.append(("nixpacks.toml", "web", start.get("cmd")))
+    declarations.append(("nixpacks.toml", "web", start.get("cmd")))
     stage = _read_last_stage(project)
     entry = _format_command(list(stage.entrypoint))
     arguments = _format_command(list(stage.cmd))
-    every.append(("Dockerfile", "web", f"{entry} {arguments}" if _SERVER.match(f"{entry} ") else arguments))
+    declarations.append(("Dockerfile", "web", f"{entry} {arguments}" if _SERVER.match(f"{entry} ") else arguments))
     reset = set[str]()
     for path in compose_files.list_command_files(project):
         services = read_compose_services(project, path)
-        every += ((path, name, service) for name, service in services.items() if name not in reset)
+        declarations += ((path, name, service) for name, service in services.items() if name not in reset)
         reset.update(name for name, service in services.items() if not service or service.get("command", "") is None)
-    for path, name, value in every:
+    for path, name, value in declarations:
         command = _format_command(value.get("command") if isinstance(value, dict) else value)
         if not _NOT_PORTABLE.search(command):
             yield path, str(name), command
@@ -79,7 +79,7 @@ def find_production_value(project: ProjectFiles, name: str) -> str:
     values = [{"PYTHON_VERSION": python[1] if python else "", **stage.env}.get(name, "")]
     for path in filter(_PLATFORMS.fullmatch, project.list_paths()):
         values += _search_values(read_document(project, path), name, set())
-    return next((each for each in values if each and "$" not in each), "")
+    return next((value for value in values if value and "$" not in value), "")
 
 
 def _search_values(node: object, name: str, seen: set[int]) -> Iterator[str]:
@@ -92,16 +92,16 @@ def _search_values(node: object, name: str, seen: set[int]) -> Iterator[str]:
         value = value.get("value") if isinstance(value, dict) else value
         if isinstance(value, str | int):
             yield str(value)
-        node = [each for key, each in node.items() if key != "environments"]
-    for each in node:
-        yield from _search_values(each, name, seen)
+        node = [child for key, child in node.items() if key != "environments"]
+    for child in node:
+        yield from _search_values(child, name, seen)
 
 
 def list_random_secrets(project: ProjectFiles) -> list[str]:
     """Return the variables for which app.json asks its platform to make a secret."""
     declared = find_nested_table(read_document(project, "app.json"), "env")
-    names = (each for each in declared if re.fullmatch(r"[A-Z][A-Z0-9_]*", each))
-    return [each for each in names if find_nested_table(declared, each).get("generator") == "secret"]
+    names = (name for name in declared if re.fullmatch(r"[A-Z][A-Z0-9_]*", name))
+    return [name for name in names if find_nested_table(declared, name).get("generator") == "secret"]
 
 
 def _read_last_stage(project: ProjectFiles) -> Stage:
@@ -136,7 +136,7 @@ def read_compose_services(project: ProjectFiles, path: str) -> dict[str, Any]:
         return {}
 
 
-def describe_unread_files(project: ProjectFiles, found: ProjectDescription) -> None:
+def describe_unread_files(project: ProjectFiles, draft: ProjectDescription) -> None:
     """Name each file that the draft would use, and that can't be read completely."""
     production = compose_files.list_production_files(project)
     compose = {*compose_files.list_command_files(project), *production, *production.values()}
@@ -147,9 +147,9 @@ def describe_unread_files(project: ProjectFiles, found: ProjectDescription) -> N
                 reader.read_services(path)
             elif _PLATFORMS.fullmatch(path) or path == "pyproject.toml":
                 parse_document(project, path)
-        except ProjectUnfit as unfit:
-            found.note_unreadable(unfit)
-    found.gaps += [
+        except ProjectUnfit as error:
+            draft.note_unreadable(error)
+    draft.gaps += [
         f"{path} includes or extends a file outside the commit. If that has workers, add them to [app.workers]."
         for path in sorted(reader.incomplete)
     ]

@@ -31,10 +31,38 @@ _BINDS: Final = {
 """Each server's options that say where it listens, and what takes their place."""
 
 
+def describe_procfile(project: ProjectFiles, draft: ProjectDescription) -> None:
+    """Add the Procfile's web server, release command and workers."""
+    processes = read_procfile(project)
+    if not processes:
+        return
+    draft.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
+    if release := processes.pop("release", ""):
+        # Migrations run with pipefail, and `yes` always ends with a broken pipe.
+        release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
+        draft.migrate.append(release)
+    web = _extract_release_steps(_inline_start_script(project, processes.pop("web", ""), draft), draft)
+    if _FOR_DEVELOPMENT.search(web):
+        draft.guesses.append("Its web command starts a server for development, so it is not used.")
+    elif web:
+        draft.command = bind_to_localhost(web)
+    for name, command in processes.items():
+        add_worker(draft, name, command)
+    _add_heroku_variables("\n".join([web, *draft.migrate, *processes.values()]), draft)
+
+
+def describe_declared_server(project: ProjectFiles, draft: ProjectDescription) -> None:
+    """Take the web server from a Dockerfile or a platform's file, if the Procfile has none."""
+    if not draft.command and (server := platform_files.find_server_command(project)):
+        draft.command = bind_to_localhost(server[1])
+        draft.guesses.append(f"The web command comes from {server[0]}.")
+
+
 def read_procfile(project: ProjectFiles) -> dict[str, str]:
     """Return each process type's command.  Raises ProjectUnfit."""
-    paths = (each for each in project.list_paths() if each.lower() in ("procfile", "procfile.txt"))
-    path, found = next(paths, "Procfile"), dict[str, str]()
+    paths = (path for path in project.list_paths() if path.lower() in ("procfile", "procfile.txt"))
+    path = next(paths, "Procfile")
+    commands = dict[str, str]()
     text = re.sub(r"\\\n[ \t]*", "", project.read_text(path)).replace("\t", " ")
     for line in map(str.strip, text.replace("\xa0", " ").split("\n")):
         if not line or line.startswith(("#", "//")):
@@ -44,77 +72,11 @@ def read_procfile(project: ProjectFiles) -> dict[str, str]:
                 f"{path} has a line that is not NAME: COMMAND: {line}\n"
                 "Write it like `web: gunicorn shop.wsgi`, and commit."
             )
-        found[parts[1].lower()] = _remove_wrappers(project, _remove_comment(parts[2]))
-    return found
+        commands[parts[1].lower()] = _remove_wrappers(project, _remove_comment(parts[2]))
+    return commands
 
 
-def _remove_comment(command: str) -> str:
-    return re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda found: found[1] or "", command)
-
-
-def _remove_wrappers(project: ProjectFiles, command: str) -> str:
-    """The release's packages are on the PATH, and the scripts of Heroku's buildpacks are absent."""
-    command = _RUNNER.sub("", command)
-    return _BUILDPACK.sub(lambda found: found[0] if project.has_file(found[1]) else "", command)
-
-
-def describe_procfile(project: ProjectFiles, found: ProjectDescription) -> None:
-    """Add the Procfile's web server, release command and workers."""
-    processes = read_procfile(project)
-    if not processes:
-        return
-    found.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
-    if release := processes.pop("release", ""):
-        # Migrations run with pipefail, and `yes` always ends with a broken pipe.
-        release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
-        found.migrate.append(release)
-    web = _extract_release_steps(_inline_start_script(project, processes.pop("web", ""), found), found)
-    if _FOR_DEVELOPMENT.search(web):
-        found.guesses.append("Its web command starts a server for development, so it is not used.")
-    elif web:
-        found.command = bind_to_localhost(web)
-    for name, command in processes.items():
-        add_worker(found, name, command)
-    _add_heroku_variables("\n".join([web, *found.migrate, *processes.values()]), found)
-
-
-def _add_heroku_variables(commands: str, found: ProjectDescription) -> None:
-    """Heroku sets these.  Without the first, gunicorn and uvicorn start only one process."""
-    if re.search(r"\b(gunicorn|uvicorn|WEB_CONCURRENCY)\b", commands):
-        found.environment["WEB_CONCURRENCY"] = "2"
-    if _NEEDS_PATH.search(commands):
-        found.environment["PYTHONPATH"] = "."
-
-
-def describe_declared_server(project: ProjectFiles, found: ProjectDescription) -> None:
-    """Take the web server from a Dockerfile or a file of its kind, if the Procfile has none."""
-    if not found.command and (server := platform_files.find_server_command(project)):
-        found.command = bind_to_localhost(server[1])
-        found.guesses.append(f"The web command comes from {server[0]}.")
-
-
-def _inline_start_script(project: ProjectFiles, web: str, found: ProjectDescription) -> str:
-    """Return the commands of a start script that only migrates, builds, and starts the server."""
-    script = _SCRIPT.fullmatch(web)
-    if script is None or not project.has_file(script[1]):
-        return web
-    text = re.sub(r"\\\n\s*", "", project.read_text(script[1]))
-    lines = [_remove_wrappers(project, _remove_comment(e.strip())) for e in text.split("\n")]
-    lines = [each for each in lines if each and not re.match(r"#|set -|echo [^>|;&]*$", each)]
-    is_plain = not re.search(r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines))
-    if lines and is_plain and all(_MIGRATES.search(e) or _BUILDS.search(e) for e in lines[:-1]):
-        found.guesses.append(f"The commands of {script[1]} are used in place of that script.")
-        return " && ".join(each.removeprefix("exec ") for each in lines)
-    if any(_MIGRATES.search(each) or "collectstatic" in each for each in lines):
-        found.guesses.append(
-            f"{script[1]} migrates or builds at each start, on every machine, and the release is "
-            "read-only. Write only its server into app.command, and the rest into app.migrate "
-            "and app.build."
-        )
-    return web
-
-
-def add_worker(found: ProjectDescription, name: str, command: str) -> None:
+def add_worker(draft: ProjectDescription, name: str, command: str) -> None:
     """Add a worker.  A scheduler runs on one machine only."""
     name = re.sub(r"[^a-z0-9_]+", "-", name.lower())[:42].strip("-_") or "worker"
     command = remove_beat_schedule(command)
@@ -122,22 +84,10 @@ def add_worker(found: ProjectDescription, name: str, command: str) -> None:
     if keeps_file and not re.search(r" (-s|-S|--schedule|--scheduler)\b", command):
         # A file in the home would outlast a move, and repeat tasks when the worker comes back.
         command += " --schedule ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}"
-    found.workers[name] = command
+    draft.workers[name] = command
     if _SCHEDULER_NAME.search(name) or _SCHEDULER.search(command):
-        found.run_once.append(name)
-        found.guesses.append(f"The worker {name} is a scheduler, so it runs on one machine only.")
-
-
-def _extract_release_steps(web: str, found: ProjectDescription) -> str:
-    """Move migrations and builds out of the web command, which every machine runs at each start."""
-    while (step := _STEP.match(web)) and (_MIGRATES.search(step[1]) or _BUILDS.search(step[1])):
-        key, steps = ("migrate", found.migrate)
-        if not _MIGRATES.search(step[1]):
-            key, steps = ("build", found.build)
-        steps.append(step[1])
-        found.guesses.append(f"`{step[1]}` has moved from the web command to app.{key}.")
-        web = web[step.end() :]
-    return web
+        draft.run_once.append(name)
+        draft.guesses.append(f"The worker {name} is a scheduler, so it runs on one machine only.")
 
 
 def bind_to_localhost(web: str) -> str:
@@ -151,3 +101,56 @@ def bind_to_localhost(web: str) -> str:
             kept = re.sub(rf" +({options})([ =] *|(?=[\d:]))\S+| +--reload(?!\S)", "", last)
             return f"{web.removesuffix(last)}{kept} {ours}"
     return web.replace("0.0.0.0", "127.0.0.1")
+
+
+def _remove_comment(command: str) -> str:
+    return re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda match: match[1] or "", command)
+
+
+def _remove_wrappers(project: ProjectFiles, command: str) -> str:
+    """The release's packages are on the PATH, and the scripts of Heroku's buildpacks are absent."""
+    command = _RUNNER.sub("", command)
+    return _BUILDPACK.sub(lambda match: match[0] if project.has_file(match[1]) else "", command)
+
+
+def _add_heroku_variables(commands: str, draft: ProjectDescription) -> None:
+    """Heroku sets these.  Without the first, gunicorn and uvicorn start only one process."""
+    if re.search(r"\b(gunicorn|uvicorn|WEB_CONCURRENCY)\b", commands):
+        draft.environment["WEB_CONCURRENCY"] = "2"
+    if _NEEDS_PATH.search(commands):
+        draft.environment["PYTHONPATH"] = "."
+
+
+def _inline_start_script(project: ProjectFiles, web: str, draft: ProjectDescription) -> str:
+    """Return the commands of a start script that only migrates, builds, and starts the server."""
+    script = _SCRIPT.fullmatch(web)
+    if script is None or not project.has_file(script[1]):
+        return web
+    text = re.sub(r"\\\n\s*", "", project.read_text(script[1]))
+    lines = [_remove_wrappers(project, _remove_comment(line.strip())) for line in text.split("\n")]
+    lines = [line for line in lines if line and not re.match(r"#|set -|echo [^>|;&]*$", line)]
+    is_plain = not re.search(r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines))
+    if lines and is_plain and all(_MIGRATES.search(line) or _BUILDS.search(line) for line in lines[:-1]):
+        draft.guesses.append(f"The commands of {script[1]} are used in place of that script.")
+        return " && ".join(line.removeprefix("exec ") for line in lines)
+    if any(_MIGRATES.search(line) or "collectstatic" in line for line in lines):
+        draft.guesses.append(
+            f"{script[1]} migrates or builds at each start, on every machine, and the release is "
+            "read-only. Write only its server into app.command, and the rest into app.migrate "
+            "and app.build."
+        )
+    return web
+
+
+def _extract_release_steps(web: str, draft: ProjectDescription) -> str:
+    """Move migrations and builds out of the web command, which every machine runs at each start."""
+    while (step := _STEP.match(web)) and (_MIGRATES.search(step[1]) or _BUILDS.search(step[1])):
+        key = "migrate"
+        steps = draft.migrate
+        if not _MIGRATES.search(step[1]):
+            key = "build"
+            steps = draft.build
+        steps.append(step[1])
+        draft.guesses.append(f"`{step[1]}` has moved from the web command to app.{key}.")
+        web = web[step.end() :]
+    return web

@@ -27,22 +27,23 @@ _PLACEHOLDER: Final = re.compile(
 _SECRET: Final = re.compile(r"SECRET|PASS|TOKEN|KEY|DSN|_UR[LI]")
 
 
-def set_production_variables(variables: Sequence[EnvVariableUse], source: str, found: ProjectDescription) -> None:
+def set_production_variables(variables: Sequence[EnvVariableUse], source: str, draft: ProjectDescription) -> None:
     """Switch debugging off, choose production's configuration, and name the keys to generate."""
-    for each in variables:
-        if each.name in found.environment or each.name in found.generated:
+    for variable in variables:
+        if variable.name in draft.environment or variable.name in draft.generated:
             continue
         # Inside another setting, such as STORAGES, it is the key of somebody else's service.
-        is_own = each.setting_name == "SECRET_KEY" and each.keys[:-1] in ((), ("config",), ("conf",))
-        if _RANDOM.fullmatch(each.name) or is_own:
-            if not each.name.endswith(("_FILE", "_PATH")):
-                found.generated.append(each.name)
-        elif (value := _choose_production_value(each, source)) is not None:
-            found.environment[each.name] = value
+        is_own = variable.setting_name == "SECRET_KEY" and variable.keys[:-1] in ((), ("config",), ("conf",))
+        if _RANDOM.fullmatch(variable.name) or is_own:
+            if not variable.name.endswith(("_FILE", "_PATH")):
+                draft.generated.append(variable.name)
+        elif (value := _choose_production_value(variable, source)) is not None:
+            draft.environment[variable.name] = value
 
 
 def _choose_production_value(variable: EnvVariableUse, source: str) -> str | None:
-    name, default = variable.name, variable.default or ""
+    name = variable.name
+    default = variable.default or ""
     if name == "DYNO":
         # Many projects take this variable of Heroku as the sign of production.
         return "web.1"
@@ -66,31 +67,32 @@ def _choose_production_value(variable: EnvVariableUse, source: str) -> str | Non
 
 
 def describe_declared_values(
-    project: ProjectFiles, variables: Sequence[EnvVariableUse], found: ProjectDescription
+    project: ProjectFiles, variables: Sequence[EnvVariableUse], draft: ProjectDescription
 ) -> None:
     """Set the variables that the code takes for granted, because its image or platform has them."""
-    known = {*found.environment, *found.generated}
-    found.generated += (each for each in platform_files.list_random_secrets(project) if each not in known)
-    for each in variables:
-        is_expected = each.is_required or f"environ['{each.name}']" in each.code
-        is_set = each.name in (*found.environment, *found.generated)
-        if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", each.name):
+    known = {*draft.environment, *draft.generated}
+    draft.generated += (name for name in platform_files.list_random_secrets(project) if name not in known)
+    for variable in variables:
+        is_expected = variable.is_required or f"environ['{variable.name}']" in variable.code
+        is_set = variable.name in (*draft.environment, *draft.generated)
+        if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", variable.name):
             continue
-        value = platform_files.find_production_value(project, each.name)
+        value = platform_files.find_production_value(project, variable.name)
         if re.fullmatch(r"\w[\w.-]*", value) and not _PLACEHOLDER.search(value):
-            found.environment[each.name] = value
+            draft.environment[variable.name] = value
 
 
-def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], found: ProjectDescription) -> set[str]:
+def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], draft: ProjectDescription) -> set[str]:
     """Keep a committed .env for development out of the release.  Returns the variables that stay.
 
     An empty variable can't always override such a file, so the build removes it.
     """
-    staying, required = set[str](), {each.name for each in variables if each.is_required}
+    staying = set[str]()
+    required = {variable.name for variable in variables if variable.is_required}
     above = "../" * len(project.directory.split("/")) if project.directory != "." else ""
     for path in filter(project.has_file, dict.fromkeys((".env", f"{above}.env", ".flaskenv"))):
         text = io.StringIO(project.read_text(path))
-        values = {k: v or "" for k, v in dotenv_values(stream=text, interpolate=False).items()}
+        values = {name: value or "" for name, value in dotenv_values(stream=text, interpolate=False).items()}
         local = {
             name
             for name, value in values.items()
@@ -99,12 +101,12 @@ def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], 
         if not local:
             staying |= values.keys()
             continue
-        if found.dockerfile:
-            found.gaps.append(f"{path} is for development, and the image would have it. Add it to .dockerignore.")
+        if draft.dockerfile:
+            draft.gaps.append(f"{path} is for development, and the image would have it. Add it to .dockerignore.")
         else:
-            found.build.insert(0, sh(t"rm -f {path}"))
-            found.guesses.append(f"{path} is in git and is for development, so the build removes it.")
-        for name in sorted(required & values.keys() - local - {*found.generated}):
+            draft.build.insert(0, sh(t"rm -f {path}"))
+            draft.guesses.append(f"{path} is in git and is for development, so the build removes it.")
+        for name in sorted(required & values.keys() - local - {*draft.generated}):
             if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):
-                found.environment.setdefault(name, values[name])
+                draft.environment.setdefault(name, values[name])
     return staying

@@ -37,8 +37,8 @@ class ProjectModule:
             for _ in range(_MOST_REPAIRS):
                 try:
                     return ast.parse("\n".join(lines))
-                except SyntaxError as wrong:
-                    at = min(wrong.lineno or 1, len(lines)) - 1
+                except SyntaxError as error:
+                    at = min(error.lineno or 1, len(lines)) - 1
                     lines[at] = _stub_unparsable_line(lines[at])
                 except RecursionError, MemoryError:
                     break
@@ -47,15 +47,15 @@ class ProjectModule:
     @cached_property
     def parents(self) -> dict[ast.AST, ast.AST]:
         nodes = ast.walk(self.tree)
-        return {child: each for each in nodes for child in ast.iter_child_nodes(each)}
+        return {child: parent for parent in nodes for child in ast.iter_child_nodes(parent)}
 
     def list_ancestors(self, node: ast.AST) -> list[ast.AST]:
         """Return the nodes around this one, the nearest first."""
-        found = []
+        ancestors = []
         while node in self.parents:
             node = self.parents[node]
-            found.append(node)
-        return found
+            ancestors.append(node)
+        return ancestors
 
     def list_assignments(self) -> Iterator[tuple[str, ast.expr]]:
         """Yield the module's own variables with their values, also those under an `if`."""
@@ -63,7 +63,8 @@ class ProjectModule:
 
 
 def _stub_unparsable_line(line: str) -> str:
-    indent, code = line[: len(line) - len(line.lstrip())], line.partition("#")[0].strip()
+    indent = line[: len(line) - len(line.lstrip())]
+    code = line.partition("#")[0].strip()
     if code in ("pass", "if _:"):
         return ""
     if code.endswith(":"):
@@ -72,20 +73,20 @@ def _stub_unparsable_line(line: str) -> str:
 
 
 def _walk_assignments(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
-    for each in ast.iter_child_nodes(node):
-        if isinstance(each, ast.Assign):
-            yield from ((to.id, each.value) for to in each.targets if isinstance(to, ast.Name))
-        elif isinstance(each, ast.AnnAssign) and each.value:
-            yield dotted_name(each.target), each.value
-        elif isinstance(each, ast.If | ast.Try | ast.ExceptHandler | ast.With):
-            yield from _walk_assignments(each)
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.Assign):
+            yield from ((to.id, child.value) for to in child.targets if isinstance(to, ast.Name))
+        elif isinstance(child, ast.AnnAssign) and child.value:
+            yield dotted_name(child.target), child.value
+        elif isinstance(child, ast.If | ast.Try | ast.ExceptHandler | ast.With):
+            yield from _walk_assignments(child)
 
 
 def read_modules(project: ProjectFiles) -> dict[str, ProjectModule]:
     """Return the application's modules by path, the shallowest first."""
-    paths = (each for each in project.list_paths() if each.endswith(".py"))
+    paths = (path for path in project.list_paths() if path.endswith(".py"))
     modules = {}
-    for path in sorted(paths, key=lambda each: each.count("/")):
+    for path in sorted(paths, key=lambda path: path.count("/")):
         if not _NOT_THE_APPLICATION.search(path):
             modules[path] = ProjectModule(path, _read_source(project, path))
     return modules
@@ -131,5 +132,5 @@ def read_constant(node: ast.AST | None) -> str | None:
 
 def list_string_literals(node: ast.AST) -> list[str]:
     """Return the string literals in an expression."""
-    constants = (each.value for each in ast.walk(node) if isinstance(each, ast.Constant))
-    return [each for each in constants if isinstance(each, str)]
+    constants = (inner.value for inner in ast.walk(node) if isinstance(inner, ast.Constant))
+    return [value for value in constants if isinstance(value, str)]

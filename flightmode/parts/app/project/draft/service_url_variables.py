@@ -10,7 +10,7 @@ from flightmode.model.web.entry import is_wildcard
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
 
-_OF_ANOTHER: Final = re.compile(r"TEST|DEV_|REPLICA|MYSQL|MARIA|MONGO|INFLUX|REDIS|SQLITE|LEGACY")
+_OTHER_DATABASE: Final = re.compile(r"TEST|DEV_|REPLICA|MYSQL|MARIA|MONGO|INFLUX|REDIS|SQLITE|LEGACY")
 _DATABASE: Final = r"(?:\w+_)?(?:DB|DATABASE|POSTGRES|POSTGRESQL|PG|SQL|RDS|SQLALCHEMY)_?"
 _MAIN: Final = re.compile(r"(DJANGO_|FLASK_|APP_|PROD_)?(DB|DATABASE|POSTGRES|PG|SQL|RDS)")
 _PARTS: Final = {
@@ -31,44 +31,44 @@ _SITE_URL: Final = rf"{_OWN}((SITE|BASE|PUBLIC|ROOT|APP|FRONTEND|SERVER)_URL|SIT
 _SITE_NAME: Final = rf"{_OWN}((SITE_|PRIMARY_)?DOMAIN(_NAME)?|PRIMARY_HOST)"
 
 
-def describe_database(variables: Sequence[EnvVariableUse], scheme: str, found: ProjectDescription) -> bool:
+def describe_database(variables: Sequence[EnvVariableUse], scheme: str, draft: ProjectDescription) -> bool:
     """Point the variables at PostgreSQL.  Returns whether the project reads its address at all."""
-    ours = _filter_main_database(variables)
+    main_variables = _filter_main_database(variables)
     url = "{database.url}" if scheme == "postgresql" else f"{scheme}://{{database.location}}"
-    values = {each.name: url for each in ours if _is_database_url(each)}
-    parts = {each.name: f"{{database.{part}}}" for each in ours if (part := _classify_url_part(each))}
+    values = {use.name: url for use in main_variables if _is_database_url(use)}
+    parts = {use.name: f"{{database.{part}}}" for use in main_variables if (part := _classify_url_part(use))}
     if "{database.host}" in parts.values():
         # The drivers read PGPORT themselves, and the cluster is not on their usual port.
         values |= parts if "{database.port}" in parts.values() else parts | {"PGPORT": "{database.port}"}
     if not values:
         return False
-    values |= {each.name: engine for each in ours if (engine := _choose_engine(each))}
+    values |= {use.name: engine for use in main_variables if (engine := _choose_engine(use))}
     if values.get("DATABASE_URL") == "{database.url}":
         del values["DATABASE_URL"]
-    found.environment |= values
+    draft.environment |= values
     return True
 
 
 def _filter_main_database(variables: Sequence[EnvVariableUse]) -> list[EnvVariableUse]:
     """Leave out a second database, such as ANALYTICS_DATABASE_URL beside DATABASE_URL."""
 
-    def is_main(each: EnvVariableUse) -> bool:
-        return bool(_MAIN.match(each.name)) or each.keys[:2] == ("DATABASES", "default")
+    def is_main(use: EnvVariableUse) -> bool:
+        return bool(_MAIN.match(use.name)) or use.keys[:2] == ("DATABASES", "default")
 
-    def is_second(each: EnvVariableUse) -> bool:
-        is_alias = each.keys[:1] == ("DATABASES",) and each.keys[1:2] not in ((), ("default",))
-        return is_alias or "SQLALCHEMY_BINDS" in each.keys or bool(_OF_ANOTHER.search(each.name))
+    def is_second(use: EnvVariableUse) -> bool:
+        is_alias = use.keys[:1] == ("DATABASES",) and use.keys[1:2] not in ((), ("default",))
+        return is_alias or "SQLALCHEMY_BINDS" in use.keys or bool(_OTHER_DATABASE.search(use.name))
 
-    ours = [each for each in variables if not is_second(each)]
-    naming = [each for each in ours if _is_database_url(each) or _classify_url_part(each)]
-    if any(map(is_main, naming)):
-        return [each for each in ours if is_main(each) or each not in naming]
-    return ours
+    main_variables = [use for use in variables if not is_second(use)]
+    address_variables = [use for use in main_variables if _is_database_url(use) or _classify_url_part(use)]
+    if any(map(is_main, address_variables)):
+        return [use for use in main_variables if is_main(use) or use not in address_variables]
+    return main_variables
 
 
 def _is_database_url(variable: EnvVariableUse) -> bool:
     names = (variable.name, variable.setting_name)
-    is_named = any(re.fullmatch(rf"{_DATABASE}(URL|URI|DSN)", each) for each in names)
+    is_named = any(re.fullmatch(rf"{_DATABASE}(URL|URI|DSN)", name) for name in names)
     is_url = (variable.default or "://").count("://") and not _classify_url_part(variable)
     return bool(is_named and is_url) or variable.keys == ("DATABASES", "default")
 
@@ -76,7 +76,7 @@ def _is_database_url(variable: EnvVariableUse) -> bool:
 def _classify_url_part(variable: EnvVariableUse) -> str:
     if variable.keys[:2] == ("DATABASES", "default") and variable.keys[2:]:
         return variable.setting_name.lower() if variable.setting_name.lower() in _PARTS else ""
-    fitting = (p for p, ends in _PARTS.items() if re.fullmatch(f"{_DATABASE}({ends})", variable.name))
+    fitting = (part for part, ends in _PARTS.items() if re.fullmatch(f"{_DATABASE}({ends})", variable.name))
     return next(fitting, "")
 
 
@@ -94,7 +94,7 @@ def _choose_engine(variable: EnvVariableUse) -> str:
 
 def choose_url_scheme(packages: frozenset[str], source: str) -> str:
     """Return the start of the database's URL, as the project's code and driver need it."""
-    if not any("sqlalchemy" in each or each == "sqlmodel" for each in packages):
+    if not any("sqlalchemy" in package or package == "sqlmodel" for package in packages):
         # Code that was written for Heroku may test for its spelling.
         is_tested = re.search(r"""startswith\(["']postgres://""", source)
         return "postgres" if is_tested else "postgresql"
@@ -102,29 +102,31 @@ def choose_url_scheme(packages: frozenset[str], source: str) -> str:
         return "postgresql"
     if "asyncpg" in packages and "create_async_engine" in source:
         return "postgresql+asyncpg"
-    has_older = any(each.startswith("psycopg2") for each in packages)
+    has_older = any(package.startswith("psycopg2") for package in packages)
     return "postgresql+psycopg" if "psycopg" in packages and not has_older else "postgresql"
 
 
 def describe_redis(
-    variables: Sequence[EnvVariableUse], packages: frozenset[str], source: str, found: ProjectDescription
+    variables: Sequence[EnvVariableUse], packages: frozenset[str], source: str, draft: ProjectDescription
 ) -> None:
     """Point the variables at the queue and the cache, if the project can't do without Redis."""
-    of_redis = [each for each in variables if re.search("REDIS|VALKEY|CACHE_URL", each.name)]
-    is_expected = any(each.is_required or re.match(r"redis|localhost|127\.", each.default or "") for each in of_redis)
+    redis_variables = [use for use in variables if re.search("REDIS|VALKEY|CACHE_URL", use.name)]
+    is_expected = any(
+        use.is_required or re.match(r"redis|localhost|127\.", use.default or "") for use in redis_variables
+    )
     has_queue = bool(packages & _QUEUES)
     if not (has_queue or is_expected or "channels-redis" in packages):
         return
-    cache_names = _list_cache_variables(of_redis)
+    cache_names = _list_cache_variables(redis_variables)
     values = dict[str, str]()
-    for each in variables:
-        if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", each.name) and has_queue:
-            is_redis = "BROKER" in each.name or "redis" in (each.default or "redis")
-            values |= {each.name: "{queue.url}"} if is_redis else {}
-        elif each in of_redis and (part := _classify_redis_part(each.name)):
-            service = "cache" if each.name in cache_names else "queue"
-            is_prefix = part == "url" and _appends_database(each.name, source)
-            values[each.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
+    for variable in variables:
+        if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", variable.name) and has_queue:
+            is_redis = "BROKER" in variable.name or "redis" in (variable.default or "redis")
+            values |= {variable.name: "{queue.url}"} if is_redis else {}
+        elif variable in redis_variables and (part := _classify_redis_part(variable.name)):
+            service = "cache" if variable.name in cache_names else "queue"
+            is_prefix = part == "url" and _appends_database(variable.name, source)
+            values[variable.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
     # Celery and RQ read these themselves.
     if "celery" in packages:
         values["CELERY_BROKER_URL"] = "{queue.url}"
@@ -132,30 +134,30 @@ def describe_redis(
             values["CELERY_RESULT_BACKEND"] = "{queue.url}"
     if "rq" in packages:
         values["RQ_REDIS_URL"] = _choose_rq_url(values)
-    found.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
+    draft.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
     if "celery" in packages:
         # Since kombu 5.7, only its extra `redis` brings both.  That extra's pins could clash with a lock file.
-        found.python_packages += (each for each in ("redis", "packaging") if each not in packages)
-    found.uses_redis = True
-    found.guesses.append("The project uses Redis or a task queue, so the cluster gets [cache].")
+        draft.python_packages += (package for package in ("redis", "packaging") if package not in packages)
+    draft.uses_redis = True
+    draft.guesses.append("The project uses Redis or a task queue, so the cluster gets [cache].")
     general_names = list_general_cache_variables(values)
     if general_names and cache_names.issuperset(general_names):
         # Other code may get the cache's connection, or read that variable later.
-        found.cache_eviction = "volatile-lru"
-        found.guesses.append(
+        draft.cache_eviction = "volatile-lru"
+        draft.guesses.append(
             f"Only your cache reads {', '.join(general_names)}, so a full cache drops the strings there that expire."
         )
     elif _HAS_CACHE.search(source) and not cache_names:
-        found.guesses.append(
+        draft.guesses.append(
             "Your cache seems to share its Redis address with other data, so nothing there is evicted, and "
             '`cache.clear()` may be refused. Give it its own address: "LOCATION": os.environ["CACHE_URL"].'
         )
 
 
-def _list_cache_variables(of_redis: Sequence[EnvVariableUse]) -> set[str]:
+def _list_cache_variables(redis_variables: Sequence[EnvVariableUse]) -> set[str]:
     """Return the variables that are named for a cache, or that only a cache's setting reads."""
-    with_other_use = {use.name for use in of_redis if not any("CACHE" in key.upper() for key in use.keys)}
-    return {use.name for use in of_redis if "CACHE" in use.name or use.name not in with_other_use}
+    with_other_use = {use.name for use in redis_variables if not any("CACHE" in key.upper() for key in use.keys)}
+    return {use.name for use in redis_variables if "CACHE" in use.name or use.name not in with_other_use}
 
 
 def _appends_database(name: str, source: str) -> bool:
@@ -178,25 +180,27 @@ def _classify_redis_part(name: str) -> str:
     return "" if re.search("TLS|SSL|TEST|SENTINEL", name) else next(fitting, "")
 
 
-def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], found: ProjectDescription) -> None:
+def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], draft: ProjectDescription) -> None:
     """Tell the application its own names."""
-    origins = [f"https://{each}" for each in domains]
+    origins = [f"https://{domain}" for domain in domains]
     host = min(domains, key=is_wildcard, default="").removeprefix("*.")
-    for each in variables if domains else ():
-        names = f"{each.name} {each.setting_name}"
-        is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", each.default or "")
-        if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in each.name:
-            found.environment[each.name] = _format_list_value(each, [e.lstrip("*") for e in domains])
+    for variable in variables if domains else ():
+        names = f"{variable.name} {variable.setting_name}"
+        is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", variable.default or "")
+        if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in variable.name:
+            draft.environment[variable.name] = _format_list_value(variable, [domain.lstrip("*") for domain in domains])
         elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
-            found.environment[each.name] = _format_list_value(each, origins)
-        elif re.fullmatch(_SITE_URL, each.name) or (each.name == "FRONTEND_HOST" and is_local):
-            if is_local or not each.default:
-                found.environment[each.name] = f"https://{host}"
-        elif each.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")):
-            if secure := {"False": "True", "false": "true", "0": "1"}.get(each.default or ""):
-                found.environment[each.name] = secure
-        elif re.fullmatch(_SITE_NAME, each.name) or (each.name == "SERVER_NAME" and "localhost" in each.code):
-            found.environment[each.name] = f"https://{host}" if is_local else host
+            draft.environment[variable.name] = _format_list_value(variable, origins)
+        elif re.fullmatch(_SITE_URL, variable.name) or (variable.name == "FRONTEND_HOST" and is_local):
+            if is_local or not variable.default:
+                draft.environment[variable.name] = f"https://{host}"
+        elif variable.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")):
+            if secure := {"False": "True", "false": "true", "0": "1"}.get(variable.default or ""):
+                draft.environment[variable.name] = secure
+        elif re.fullmatch(_SITE_NAME, variable.name) or (
+            variable.name == "SERVER_NAME" and "localhost" in variable.code
+        ):
+            draft.environment[variable.name] = f"https://{host}" if is_local else host
 
 
 def _format_list_value(variable: EnvVariableUse, items: Sequence[str]) -> str:

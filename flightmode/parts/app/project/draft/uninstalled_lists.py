@@ -35,10 +35,10 @@ def warn_of_uninstalled_lists(project: ProjectFiles, installed: frozenset[str]) 
         nested = ProjectFiles(project.files, project.path_from_root(folder))
         try:
             lists = {find_package_list(nested): list_packages(nested)}
-        except ProjectUnfit as unfit:
+        except ProjectUnfit as error:
             # The build does not read this folder's files, so their faults must not stop it.
-            if unfit.case == UNREADABLE:
-                problem = unfit.message.partition("\n")[0]
+            if error.case == UNREADABLE:
+                problem = error.message.partition("\n")[0]
                 yield f"{problem} If the application needs the packages of {folder}/, the build lacks them."
             continue
         lists.setdefault("pyproject.toml", _list_declared(nested))
@@ -67,7 +67,7 @@ def _list_declared(project: ProjectFiles) -> frozenset[str]:
         declared = requirements.read_dependencies(project)
     except ProjectUnfit, TypeError:
         return frozenset()
-    return frozenset(canonicalize_name(each.name) for each in declared if each.marker is None)
+    return frozenset(canonicalize_name(requirement.name) for requirement in declared if requirement.marker is None)
 
 
 def _format_names(packages: Collection[str]) -> str:

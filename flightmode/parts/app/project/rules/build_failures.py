@@ -8,13 +8,13 @@ from typing import Final
 from flightmode.parts.app.project.rules.stale_locks import RENEW
 from flightmode.shell_template import sh
 
+# The build adds these phrases to its output, so that `explain_build` recognizes the failure.
 NO_UV: Final = "pip could not install uv"
 NO_PYTHON: Final = "no Python could be installed for"
 CHANGES_LOCK: Final = "app.python_packages would change the installed version of"
 LACKS_EXTRA: Final = "pylock.toml lacks something that pyproject.toml asks for"
 NO_STATIC_FOLDER: Final = "the project has no static folder"
 FITS_PYTHON: Final = "the packages fit Python"
-"""The build itself adds these to the output."""
 
 BUILD_TOOLS: Final = (
     *("build-essential", "pkg-config", "python3-dev", "libpq-dev", "libffi-dev", "libssl-dev", "zlib1g-dev"),
@@ -111,7 +111,8 @@ def has_failed_on(output: str, package: str) -> bool:
 
 def explain_build(output: str, package_list: str = "requirements.txt") -> FailureExplanation:
     """Name the cause of a failed build."""
-    text, edit = _unwrap_uv_output(output), sh(t"sensible-editor {package_list}")
+    text = _unwrap_uv_output(output)
+    edit = sh(t"sensible-editor {package_list}")
     edit = RENEW.get(package_list, edit)
     if output.startswith(NO_STATIC_FOLDER):
         remedy = "Commit it, let `app.build` make it, or correct [app.static]."
@@ -160,7 +161,7 @@ def explain_migration(output: str, paths: Sequence[str]) -> FailureExplanation:
         return FailureExplanation(cause, remedy, "flightmode first-aid")
     if not name:
         return _explain_missing_tool(output) or FailureExplanation(cause, "", "")
-    files = [each for each in paths if each.endswith(".py") and all(m in each for m in marks)]
+    files = [path for path in paths if path.endswith(".py") and all(mark in path for mark in marks)]
     hint = sh(t"sensible-editor {files[0]}") if len(files) == 1 else ""
     return FailureExplanation(cause, "Repair that migration, or the rows that stop it.", hint)
 
@@ -175,6 +176,23 @@ def _find_failed_migration(output: str) -> tuple[str, tuple[str, ...]]:
             return last[1].strip(", "), (last[2],)
     frames = _FRAME.findall(output)
     return (frames[-1], (f"/{frames[-1]}.py",)) if frames else ("", ())
+
+
+def _explain_missing_uv(line: str, text: str) -> FailureExplanation:
+    if "DO NOT MATCH THE HASHES" in text:
+        cause = f"{line}: the download does not have the hash that Flightmode was tested with"
+        return FailureExplanation(cause, "Check the package index in the machine's /etc/pip.conf.", "")
+    return FailureExplanation(line, "The machine must reach a package index that has this version.", "")
+
+
+def _explain_missing_python(wanted: str) -> FailureExplanation:
+    if pin := re.match(r"==(3\.\d+)\.\d+\S* \((\S*(?:runtime\.txt|\.python-version))", wanted):
+        remedy = f"Allow each Python {pin[1]}, and commit. Or set `app.python_mirror` to a mirror that has this one."
+        line = f"python-{pin[1]}" if pin[2].endswith(".txt") else pin[1]
+        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, sh(t"echo {line} > {pin[2]}"))
+    remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
+    remedy += " One that is newer than this Flightmode needs a list of your own there."
+    return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")
 
 
 def _explain_missing_tool(output: str) -> FailureExplanation | None:
@@ -205,44 +223,27 @@ def _find_missing_program(output: str) -> str:
     Builds often try a program, and go on without it.  So its line must end the output, or a later
     error must name the program or the shell's exit status 127.
     """
-    for found in reversed(list(_NOT_FOUND.finditer(output))):
-        later = [each.strip() for each in output[found.end() :].splitlines() if each.strip()]
-        errors = [each for each in later if _is_error(each)]
-        named = rf"(?<![\w./-]){re.escape(found[1])}(?![\w/-])"
+    for match in reversed(list(_NOT_FOUND.finditer(output))):
+        later = [line.strip() for line in output[match.end() :].splitlines() if line.strip()]
+        errors = [line for line in later if _is_error(line)]
+        named = rf"(?<![\w./-]){re.escape(match[1])}(?![\w/-])"
         if (
             (not errors and len(later) <= _LAST_LINES)
-            or any(re.search(named, each) for each in errors)
-            or any(re.search(r"(?i)\b(status|code|error)[:= ]+127\b", each) for each in later)
+            or any(re.search(named, line) for line in errors)
+            or any(re.search(r"(?i)\b(status|code|error)[:= ]+127\b", line) for line in later)
         ):
-            return found[1]
+            return match[1]
     return ""
 
 
 def _find_last_error(output: str) -> str:
     """Return the last exception or error line, or else the last line."""
-    lines = [each.rstrip() for each in output.splitlines() if each.strip()] or ["no output"]
+    lines = [line.rstrip() for line in output.splitlines() if line.strip()] or ["no output"]
     return ([*filter(_is_error, lines)] or lines)[-1].strip()[:300]
 
 
 def _is_error(line: str) -> bool:
     return bool(_EXCEPTION.match(line) or re.match(r"(?i)(error|failed):? ", line))
-
-
-def _explain_missing_python(wanted: str) -> FailureExplanation:
-    if pin := re.match(r"==(3\.\d+)\.\d+\S* \((\S*(?:runtime\.txt|\.python-version))", wanted):
-        remedy = f"Allow each Python {pin[1]}, and commit. Or set `app.python_mirror` to a mirror that has this one."
-        line = f"python-{pin[1]}" if pin[2].endswith(".txt") else pin[1]
-        return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, sh(t"echo {line} > {pin[2]}"))
-    remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
-    remedy += " One that is newer than this Flightmode needs a list of your own there."
-    return FailureExplanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")
-
-
-def _explain_missing_uv(line: str, text: str) -> FailureExplanation:
-    if "DO NOT MATCH THE HASHES" in text:
-        cause = f"{line}: the download does not have the hash that Flightmode was tested with"
-        return FailureExplanation(cause, "Check the package index in the machine's /etc/pip.conf.", "")
-    return FailureExplanation(line, "The machine must reach a package index that has this version.", "")
 
 
 def _unwrap_uv_output(output: str) -> str:
@@ -251,5 +252,5 @@ def _unwrap_uv_output(output: str) -> str:
 
 
 def _find_first_match(patterns: tuple[str, ...], text: str) -> str:
-    found = (re.search(each, text, re.MULTILINE) for each in patterns)
-    return next((each[1] for each in found if each), "")
+    matches = (re.search(pattern, text, re.MULTILINE) for pattern in patterns)
+    return next((match[1] for match in matches if match), "")

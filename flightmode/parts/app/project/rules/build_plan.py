@@ -14,9 +14,9 @@ from flightmode.parts.app.project.rules import requirements
 from flightmode.parts.app.project.rules.choose_dependency_file import find_package_list, list_packages, refuse_malformed
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.rules.lock_files import LOCK_FILES, read_versions
+from flightmode.parts.app.project.rules.python_ranking import SurveyInputs, read_survey_inputs
 from flightmode.parts.app.project.rules.python_version import PythonRange, choose_python
 from flightmode.parts.app.project.rules.stale_locks import find_unmet_requirements, has_old_pdm_hash, refuse_stale_lock
-from flightmode.parts.app.project.rules.survey_inputs import SurveyInputs, read_survey_inputs
 from flightmode.shell_template import sh
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
@@ -65,9 +65,9 @@ class BuildPlan:
 
 
 def plan_build(project: ProjectFiles, python_packages: Sequence[str] = ()) -> BuildPlan:
-    """Raises ProjectUnfit, or one of its kinds, for whatever the files show to stop a build."""
+    """Return the plan.  Raises ProjectUnfit, or a subclass, if the files show that the build can't succeed."""
     file = find_package_list(project)
-    list_packages(project)
+    list_packages(project)  # Raises if the file is malformed.
     with refuse_malformed(file):
         plan = BuildPlan(
             file,
@@ -93,54 +93,12 @@ def is_default_plan(plan: BuildPlan) -> bool:
         plan.package_list in ("uv.lock", "requirements.txt", "pyproject.toml")
         and plan.installer is not PackageInstaller.POETRY
         and plan.directory == "."
-        and all(each in SpecifierSet(plan.python.specifier) for each in _DEBIAN_PYTHONS)
+        and all(version in SpecifierSet(plan.python.specifier) for version in _DEBIAN_PYTHONS)
     )
 
 
-def _refuse_unused_lock(project: ProjectFiles, file: str) -> None:
-    """Raise LockStale for the lock of Rye or pip-tools, or a named pylock, that nothing reads."""
-
-    def list_wanted(path: str) -> set[str]:
-        lines = requirements.read_lines(project, path) if path.endswith((".txt", ".lock")) else ()
-        found = requirements.parse_requirements(lines)
-        return {f"{canonicalize_name(each.name)}{each.specifier}" for each in found}
-
-    for lock in filter(_OTHER_LOCK.fullmatch, project.list_paths()):
-        if lock.endswith(".toml") and not file.endswith(".txt"):
-            remedy = "Rename the lock for production to pylock.toml"
-        elif not list_wanted(lock) <= list_wanted(file):
-            remedy = f"Write `-r {lock}` into requirements.txt"
-        else:
-            continue
-        text = f"{lock} would be ignored, because the packages come from {file}."
-        raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=sh(t"git log -3 {lock}"))
-
-
-def _apply_lock(project: ProjectFiles, plan: BuildPlan) -> BuildPlan:
-    refuse_stale_lock(project, plan.python)
-    lock, additions, expected = plan.package_list, list(plan.additions), []
-    versions = read_versions(project, lock)
-    added = requirements.parse_requirements(additions)
-    known = [each for each in added if canonicalize_name(each.name) in versions]
-    if unmet := find_unmet_requirements(known, versions, plan.python):
-        raise ProjectUnfit(
-            f"`app.python_packages` would change {lock}: {unmet[0]}.\n"
-            "Name the package without a version in flightmode.toml, or change the lock."
-        )
-    if lock != "uv.lock" and (file := requirements.find_requirements_file(project)):
-        # This file may have been exported with groups that the lock's tool leaves out.
-        listed = requirements.parse_requirements(requirements.read_lines(project, file))
-        additions += [str(each) for each in listed if each.specifier]
-    if lock == "pdm.lock":
-        plan = replace(plan, has_old_hash=has_old_pdm_hash(project.root))
-    if lock == "pylock.toml":
-        expected = [str(each) for each in requirements.read_dependencies(project) if not each.url]
-    locked = plan.survey.pins if additions else ()
-    return replace(plan, expected=tuple(expected), additions=tuple(additions), locked=locked)
-
-
 def _read_uv_version(root: ProjectFiles) -> str:
-    """Raises ValueError if it is no range of versions."""
+    """Return uv's `required-version` as a range.  Raises ValueError if it is invalid."""
     table = root.read_toml("uv.toml") if root.has_file("uv.toml") else _read_pyproject_table(root, "tool", "uv")
     required = table.get("required-version", "").strip()
     return str(SpecifierSet(f"=={required}" if required[:1].isdigit() else required))
@@ -165,7 +123,7 @@ def _is_poetry_package(project: ProjectFiles) -> bool:
     name = _read_pyproject_table(project, "project").get("name") or poetry.get("name", "")
     module = canonicalize_name(name).replace("-", "_")
     places = tuple(f"{top}{module}{end}" for top in ("", "src/") for end in ("/", ".py"))
-    has_code = "packages" in poetry or any(e.startswith(places) for e in project.list_paths())
+    has_code = "packages" in poetry or any(path.startswith(places) for path in project.list_paths())
     readme = _read_pyproject_table(project, "project").get("readme") or poetry.get("readme")
     lacks_readme = isinstance(readme, str) and not project.has_file(readme)
     return has_code and not lacks_readme and poetry.get("package-mode") is not False
@@ -179,3 +137,48 @@ def _read_package_list(project: ProjectFiles, file: str) -> list[str]:
     if file.endswith(".txt"):
         return requirements.read_lines(project, file)
     return [project.read_text(file), project.root.read_text(file)]
+
+
+def _apply_lock(project: ProjectFiles, plan: BuildPlan) -> BuildPlan:
+    """Check the lock against the other lists of packages, and add to the plan what only these lists ask for."""
+    refuse_stale_lock(project, plan.python)
+    lock = plan.package_list
+    additions = list(plan.additions)
+    expected = []
+    versions = read_versions(project, lock)
+    added = requirements.parse_requirements(additions)
+    known = [requirement for requirement in added if canonicalize_name(requirement.name) in versions]
+    if unmet := find_unmet_requirements(known, versions, plan.python):
+        raise ProjectUnfit(
+            f"`app.python_packages` would change {lock}: {unmet[0]}.\n"
+            "Name the package without a version in flightmode.toml, or change the lock."
+        )
+    if lock != "uv.lock" and (file := requirements.find_requirements_file(project)):
+        # This file may have been exported with groups that the lock's tool leaves out.
+        listed = requirements.parse_requirements(requirements.read_lines(project, file))
+        additions += [str(requirement) for requirement in listed if requirement.specifier]
+    if lock == "pdm.lock":
+        plan = replace(plan, has_old_hash=has_old_pdm_hash(project.root))
+    if lock == "pylock.toml":
+        expected = [str(requirement) for requirement in requirements.read_dependencies(project) if not requirement.url]
+    locked = plan.survey.pins if additions else ()
+    return replace(plan, expected=tuple(expected), additions=tuple(additions), locked=locked)
+
+
+def _refuse_unused_lock(project: ProjectFiles, file: str) -> None:
+    """Raise LockStale for the lock of Rye or pip-tools, or a named pylock, that nothing reads."""
+
+    def list_wanted(path: str) -> set[str]:
+        lines = requirements.read_lines(project, path) if path.endswith((".txt", ".lock")) else ()
+        listed = requirements.parse_requirements(lines)
+        return {f"{canonicalize_name(requirement.name)}{requirement.specifier}" for requirement in listed}
+
+    for lock in filter(_OTHER_LOCK.fullmatch, project.list_paths()):
+        if lock.endswith(".toml") and not file.endswith(".txt"):
+            remedy = "Rename the lock for production to pylock.toml"
+        elif not list_wanted(lock) <= list_wanted(file):
+            remedy = f"Write `-r {lock}` into requirements.txt"
+        else:
+            continue
+        text = f"{lock} would be ignored, because the packages come from {file}."
+        raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=sh(t"git log -3 {lock}"))

@@ -16,8 +16,8 @@ _OTHER_LIST: Final = re.compile(r"setup\.py|requirements(?!.*(dev|test|doc))[\w.
 
 def find_package_list(project: ProjectFiles) -> str:
     """Return the file from which the packages are installed.  Raises ProjectUnfit."""
-    if found := lock_files.find_lock_files(project):
-        return found[0]
+    if locks := lock_files.find_lock_files(project):
+        return locks[0]
     if stray := next(filter(project.has_file, lock_files.LOCK_FILES), ""):
         raise LockStale(
             f"{project.path_from_root(stray)} is not used, because its directory belongs to a uv workspace."
@@ -36,19 +36,6 @@ def find_package_list(project: ProjectFiles) -> str:
     )
 
 
-def _refuse_ignored_list(project: ProjectFiles) -> None:
-    """uv installs nothing from a pyproject.toml that holds only settings, and succeeds."""
-    document = project.read_toml("pyproject.toml")
-    if "project" in document or find_nested_table(document, "tool", "poetry"):
-        return
-    for path in filter(_OTHER_LIST.fullmatch, project.list_paths()):
-        line = "." if path == "setup.py" else f"-r {path}"
-        raise ProjectUnfit(
-            f"pyproject.toml lists no packages, and {path} would not be installed.\n"
-            f"Commit a requirements.txt that names the list for production, like `{line}`."
-        )
-
-
 def list_packages(project: ProjectFiles) -> frozenset[str]:
     """Return the packages for production, in lower case and with `-`.  Raises ProjectUnfit.
 
@@ -62,11 +49,11 @@ def list_packages(project: ProjectFiles) -> frozenset[str]:
             names = list(find_nested_table(project.read_toml(file), "packages"))
         elif file == "pyproject.toml":
             poetry = find_nested_table(project.read_toml(file), "tool", "poetry", "dependencies")
-            names = [each.name for each in requirements.read_dependencies(project)]
+            names = [requirement.name for requirement in requirements.read_dependencies(project)]
             names += poetry.keys() - {"python"}
         else:
             lines = requirements.read_lines(project, file)
-            names = [each.name for each in requirements.parse_requirements(lines)]
+            names = [requirement.name for requirement in requirements.parse_requirements(lines)]
     return frozenset(map(canonicalize_name, names))
 
 
@@ -75,9 +62,22 @@ def refuse_malformed(file: str) -> Iterator[None]:
     """Raise ProjectUnfit if a file parses, but has another structure than its tool writes."""
     try:
         yield
-    except (KeyError, TypeError, AttributeError, ValueError) as wrong:
+    except (KeyError, TypeError, AttributeError, ValueError) as error:
         raise ProjectUnfit(
-            f"{file}, or a file that belongs to it, has a wrong or a missing value: {wrong}.\n"
+            f"{file}, or a file that belongs to it, has a wrong or a missing value: {error}.\n"
             "Your package tool names the line. Repair it, and commit.",
             case=UNREADABLE,
         ) from None
+
+
+def _refuse_ignored_list(project: ProjectFiles) -> None:
+    """uv installs nothing from a pyproject.toml that holds only settings, and succeeds."""
+    document = project.read_toml("pyproject.toml")
+    if "project" in document or find_nested_table(document, "tool", "poetry"):
+        return
+    for path in filter(_OTHER_LIST.fullmatch, project.list_paths()):
+        line = "." if path == "setup.py" else f"-r {path}"
+        raise ProjectUnfit(
+            f"pyproject.toml lists no packages, and {path} would not be installed.\n"
+            f"Commit a requirements.txt that names the list for production, like `{line}`."
+        )

@@ -16,7 +16,7 @@ UNREADABLE: Final = "unreadable"
 
 @dataclass(frozen=True, slots=True)
 class ProjectFiles:
-    """What a release holds.  Each method takes a path from the project's directory."""
+    """The files of a release.  Each method takes a path relative to the project's directory."""
 
     files: Mapping[str, bytes] = field(repr=False)
     """By path from the release's root.  A link to a file has that file's content."""
@@ -38,28 +38,28 @@ class ProjectFiles:
     def list_paths(self) -> list[str]:
         """Return the files in the project's directory and below it, sorted."""
         prefix = "" if self.directory == "." else f"{self.directory}/"
-        return sorted(each.removeprefix(prefix) for each in self.files if each.startswith(prefix))
+        return sorted(path.removeprefix(prefix) for path in self.files if path.startswith(prefix))
 
     def read_text(self, path: str) -> str:
         """Decode a file as people save it.  A missing one is empty.  Raises ProjectUnfit."""
         try:
             return decode_text_file(self.files.get(self.path_from_root(path), b""))
-        except ValueError as wrong:
-            raise self.build_unreadable_error(path, wrong) from None
+        except ValueError as error:
+            raise self.build_unreadable_error(path, error) from None
 
     def read_toml(self, path: str) -> dict[str, Any]:
         """Parse a TOML file.  A missing one is empty.  Raises ProjectUnfit."""
         try:
             return tomllib.loads(self.read_text(path))
-        except (tomllib.TOMLDecodeError, RecursionError) as wrong:
-            raise self.build_unreadable_error(path, wrong) from None
+        except (tomllib.TOMLDecodeError, RecursionError) as error:
+            raise self.build_unreadable_error(path, error) from None
 
     def read_json(self, path: str) -> dict[str, Any]:
         """Parse a file with a JSON object.  A missing one is empty.  Raises ProjectUnfit."""
         try:
             value = json.loads(self.read_text(path)) if self.has_file(path) else {}
-        except (json.JSONDecodeError, RecursionError) as wrong:
-            raise self.build_unreadable_error(path, wrong) from None
+        except (json.JSONDecodeError, RecursionError) as error:
+            raise self.build_unreadable_error(path, error) from None
         if not isinstance(value, dict):
             raise self.build_unreadable_error(path, "it holds no JSON object")
         return value

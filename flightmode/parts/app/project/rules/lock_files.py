@@ -11,7 +11,7 @@ from flightmode.parts.app.project.rules.committed_files import ProjectFiles, fin
 
 LOCK_FILES: Final = ("uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pylock.toml")
 LINUX: Final = {"sys_platform": "linux", "platform_system": "Linux", "os_name": "posix"}
-"""What markers find on each machine."""
+"""The values of these environment markers on every machine."""
 
 
 def find_lock_files(project: ProjectFiles) -> list[str]:
@@ -36,9 +36,48 @@ def list_installed(project: ProjectFiles, lock: str) -> set[str]:
     if lock == "pylock.toml":
         groups = frozenset(project.root.read_toml(lock).get("default-groups", ()))
         return {canonicalize_name(entry["name"]) for entry in entries if _may_install(entry.get("marker"), groups)}
-    if lock == "poetry.lock" and not any("groups" in each for each in entries):
+    if lock == "poetry.lock" and not any("groups" in entry for entry in entries):
         return _walk_poetry_lock(project, entries)
-    return {canonicalize_name(each["name"]) for each in entries if _is_for_production(each)}
+    return {canonicalize_name(entry["name"]) for entry in entries if _is_for_production(entry)}
+
+
+def is_local_package(entry: dict[str, Any]) -> bool:
+    """Say whether a package of uv.lock is a directory of the project."""
+    return bool(find_nested_table(entry, "source").keys() & {"virtual", "editable", "directory"})
+
+
+def _read_entries(root: ProjectFiles, lock: str) -> Iterator[dict[str, Any]]:
+    if lock != "Pipfile.lock":
+        yield from root.read_toml(lock).get("packages" if lock == "pylock.toml" else "package", ())
+        return
+    for group, packages in root.read_json(lock).items():
+        if group != "_meta":
+            yield from ({**entry, "name": name, "category": group} for name, entry in packages.items())
+
+
+def _walk_uv_lock(project: ProjectFiles) -> set[str]:
+    """Follow the dependencies from the project, and from its default groups other than `dev`."""
+    entries = list(_read_entries(project.root, "uv.lock"))
+    pyproject = project.read_toml("pyproject.toml")
+    groups = find_nested_table(pyproject, "tool", "uv").get("default-groups", ())
+    name = find_nested_table(pyproject, "project").get("name")
+    own = [
+        entry for entry in entries if (entry["name"] == canonicalize_name(name) if name else is_local_package(entry))
+    ]
+    needs = [{"name": entry["name"]} for entry in own]
+    for package in own:
+        for group, listed in find_nested_table(package, "dev-dependencies").items():
+            needs += listed if group != "dev" and (groups == "all" or group in groups) else ()
+    seen = set[tuple[str, str]]()
+    for need in needs:
+        for extra in ("", *need.get("extra", ())):
+            if (need["name"], extra) in seen:
+                continue
+            seen.add((need["name"], extra))
+            for package in (entry for entry in entries if entry["name"] == need["name"]):
+                optional = find_nested_table(package, "optional-dependencies").get(extra, ())
+                needs += optional if extra else package.get("dependencies", ())
+    return {name for name, _ in seen}
 
 
 def _may_install(marker: str | None, groups: frozenset[str]) -> bool:
@@ -57,52 +96,16 @@ def _may_install(marker: str | None, groups: frozenset[str]) -> bool:
 def _walk_poetry_lock(project: ProjectFiles, entries: list[dict[str, Any]]) -> set[str]:
     """Follow the dependencies from the project, because Poetry 1 records no groups."""
     wanted = find_nested_table(project.read_toml("pyproject.toml"), "tool", "poetry", "dependencies")
-    waiting = {canonicalize_name(each["name"]): each for each in entries}
-    names, found = list(wanted), set[str]()
+    waiting = {canonicalize_name(entry["name"]): entry for entry in entries}
+    names = list(wanted)
+    installed = set[str]()
     for name in map(canonicalize_name, names):
         if (entry := waiting.pop(name, None)) and _is_for_production(entry):
-            found.add(name)
+            installed.add(name)
             names += entry.get("dependencies", ())
-    return found
+    return installed
 
 
 def _is_for_production(entry: dict[str, Any]) -> bool:
     groups = entry.get("groups", [entry.get("category", "main")])
     return not entry.get("optional") and bool({"main", "default"}.intersection(groups))
-
-
-def _read_entries(root: ProjectFiles, lock: str) -> Iterator[dict[str, Any]]:
-    if lock != "Pipfile.lock":
-        yield from root.read_toml(lock).get("packages" if lock == "pylock.toml" else "package", ())
-        return
-    for group, packages in root.read_json(lock).items():
-        if group != "_meta":
-            yield from ({**each, "name": n, "category": group} for n, each in packages.items())
-
-
-def _walk_uv_lock(project: ProjectFiles) -> set[str]:
-    """Follow the dependencies from the project, and from its default groups other than `dev`."""
-    entries = list(_read_entries(project.root, "uv.lock"))
-    pyproject = project.read_toml("pyproject.toml")
-    groups = find_nested_table(pyproject, "tool", "uv").get("default-groups", ())
-    name = find_nested_table(pyproject, "project").get("name")
-    own = [each for each in entries if (each["name"] == canonicalize_name(name) if name else is_local_package(each))]
-    needs = [{"name": each["name"]} for each in own]
-    for each in own:
-        for group, listed in find_nested_table(each, "dev-dependencies").items():
-            needs += listed if group != "dev" and (groups == "all" or group in groups) else ()
-    seen = set[tuple[str, str]]()
-    for need in needs:
-        for extra in ("", *need.get("extra", ())):
-            if (need["name"], extra) in seen:
-                continue
-            seen.add((need["name"], extra))
-            for each in (entry for entry in entries if entry["name"] == need["name"]):
-                optional = find_nested_table(each, "optional-dependencies").get(extra, ())
-                needs += optional if extra else each.get("dependencies", ())
-    return {name for name, _ in seen}
-
-
-def is_local_package(entry: dict[str, Any]) -> bool:
-    """Say whether a package of uv.lock is a directory of the project."""
-    return bool(find_nested_table(entry, "source").keys() & {"virtual", "editable", "directory"})

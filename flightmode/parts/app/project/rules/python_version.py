@@ -32,12 +32,12 @@ class PythonRange:
     def list_minors(self) -> list[int]:
         """Return each N of which some Python 3.N is allowed."""
         allowed = SpecifierSet(self.specifier)
-        return [n for n in _MINORS if any(f"3.{n}.{patch}" in allowed for patch in _PATCHES)]
+        return [minor for minor in _MINORS if any(f"3.{minor}.{patch}" in allowed for patch in _PATCHES)]
 
     def choose_minor(self) -> int:
-        """Return the one to take if nothing is known about the packages.  The oldest has the most wheels."""
+        """Return the Python to use if nothing is known about the packages.  Older Pythons have more wheels."""
         minors = self.list_minors()
-        return min((n for n in minors if n >= OLD_ENOUGH), default=minors[-1])
+        return min((minor for minor in minors if minor >= OLD_ENOUGH), default=minors[-1])
 
     def narrow_to(self, minor: int) -> PythonRange:
         """Return the allowed versions of Python 3.`minor`."""
@@ -49,40 +49,45 @@ class PythonRange:
 def choose_python(project: ProjectFiles) -> PythonRange:
     """Combine the first pinned version with every declared range.  Raises PythonUnfit."""
     pins = (_read_pin(project, file) for file in (".python-version", "runtime.txt", "Pipfile"))
-    pinned = [each for each in pins if each.specifier][:1]
-    ranges = pinned + [each for each in _read_ranges(project) if each.specifier]
-    for each in ranges:
+    pinned = [pin for pin in pins if pin.specifier][:1]
+    ranges = pinned + [declared for declared in _read_ranges(project) if declared.specifier]
+    for version_range in ranges:
         try:
-            SpecifierSet(each.specifier)
+            SpecifierSet(version_range.specifier)
         except InvalidSpecifier:
             raise PythonUnfit(
-                f"{each.source} asks for Python {each.specifier!r}, which is no range of versions."
+                f"{version_range.source} asks for Python {version_range.specifier!r}, which is no range of versions."
                 '\nWrite one like ">=3.12", and commit.'
             ) from None
-    both = PythonRange(
-        ",".join(dict.fromkeys(str(one) for e in ranges for one in sorted(SpecifierSet(e.specifier), key=str))),
-        " and ".join(dict.fromkeys(each.source for each in ranges)),
+    combined = PythonRange(
+        ",".join(
+            dict.fromkeys(
+                str(clause) for declared in ranges for clause in sorted(SpecifierSet(declared.specifier), key=str)
+            )
+        ),
+        " and ".join(dict.fromkeys(declared.source for declared in ranges)),
     )
-    if not both.list_minors():
-        asked = ", and ".join(f"{each.source} asks for {each.specifier}" for each in ranges)
+    if not combined.list_minors():
+        demands = ", and ".join(f"{declared.source} asks for {declared.specifier}" for declared in ranges)
         raise PythonUnfit(
-            f"no Python from 3.{_MINORS[0]} on fits: {asked}.\n"
+            f"no Python from 3.{_MINORS[0]} on fits: {demands}.\n"
             "Name a version that all of these files allow, and commit."
         )
-    return both
+    return combined
 
 
 def _read_pin(project: ProjectFiles, file: str) -> PythonRange:
-    home = project if project.has_file(file) else project.root
+    owner = project if project.has_file(file) else project.root
     if file == "Pipfile":
         is_used = find_lock_files(project)[:1] in ([], ["Pipfile.lock"])
-        requires = find_nested_table(home.read_toml(file), "requires") if is_used else {}
+        requires = find_nested_table(owner.read_toml(file), "requires") if is_used else {}
         words = [str(requires.get("python_full_version") or requires.get("python_version", ""))]
     else:
-        words = re.sub(r"#.*", "", home.read_text(file)).split()
-    word, source = next(iter(words), ""), home.path_from_root(file)
-    if found := _VERSION.fullmatch(word):
-        return PythonRange(f"=={found[1]}{'' if found[1].count('.') == 2 else '.*'}", source)
+        words = re.sub(r"#.*", "", owner.read_text(file)).split()
+    word = next(iter(words), "")
+    source = owner.path_from_root(file)
+    if match := _VERSION.fullmatch(word):
+        return PythonRange(f"=={match[1]}{'' if match[1].count('.') == 2 else '.*'}", source)
     if word.startswith((">", "<", "=", "~")):
         return PythonRange(word, source)
     if _OTHER_KIND.fullmatch(word) or (word and file != ".python-version"):
@@ -98,7 +103,8 @@ def _read_ranges(project: ProjectFiles) -> list[PythonRange]:
     ranges = []
     for directory in list_members(project.root):
         member = ProjectFiles(project.files, directory)
-        document, source = (member.read_toml("pyproject.toml"), member.path_from_root("pyproject.toml"))
+        document = member.read_toml("pyproject.toml")
+        source = member.path_from_root("pyproject.toml")
         standard = find_nested_table(document, "project").get("requires-python", "")
         poetry = find_nested_table(document, "tool", "poetry", "dependencies").get("python", "")
         if find_lock_files(project)[:1] == ["poetry.lock"]:
@@ -115,9 +121,9 @@ def _read_ranges(project: ProjectFiles) -> list[PythonRange]:
 def convert_poetry_range(constraint: str) -> str:
     """Return Poetry's `^3.12`, `~3.12` or `3.11.* || 3.12.*` as a standard range."""
     if "|" in constraint:
-        choices = (PythonRange(convert_poetry_range(each)) for each in re.split(r"\|+", constraint))
-        minors = {n for each in choices for n in each.list_minors()}
-        return ",".join(f"!=3.{n}.*" for n in _MINORS if n not in minors)
+        choices = (PythonRange(convert_poetry_range(choice)) for choice in re.split(r"\|+", constraint))
+        minors = {minor for choice in choices for minor in choice.list_minors()}
+        return ",".join(f"!=3.{minor}.*" for minor in _MINORS if minor not in minors)
     parts = []
     for sign, version in re.findall(r"([<>=!~^]*)\s*([^\s,<>=!~^]+)", constraint):
         numbers = version.split(".")

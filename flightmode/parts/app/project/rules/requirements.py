@@ -33,24 +33,25 @@ def drop_editable_marks(project: ProjectFiles) -> dict[str, bytes]:
     """
     file = find_requirements_file(project)
     paths = _follow_includes(project, file)[1] if file else []
-    texts = {project.path_from_root(each): project.read_text(each) for each in paths}
+    texts = {project.path_from_root(path): project.read_text(path) for path in paths}
     marked = {path: text for path, text in texts.items() if _EDITABLE.search(text)}
     return {path: _EDITABLE.sub("", text).encode() for path, text in marked.items()}
 
 
 def _follow_includes(project: ProjectFiles, path: str) -> tuple[list[str], list[str]]:
     """Return the lines, and the files that hold them."""
-    lines, paths = list[str](), [path]
-    for each in paths:
-        for line in project.read_text(each).replace("\\\n", " ").splitlines():
+    lines = list[str]()
+    paths = [path]
+    for including in paths:
+        for line in project.read_text(including).replace("\\\n", " ").splitlines():
             text = re.sub(r"(^|\s)#.*", "", line).strip()
             if not (include := _INCLUDE.fullmatch(text)) or "://" in text:
                 lines += filter(None, [text])
                 continue
-            other = posixpath.normpath(posixpath.join(posixpath.dirname(each), include[1]))
+            other = posixpath.normpath(posixpath.join(posixpath.dirname(including), include[1]))
             if not project.has_file(other):
                 raise ProjectUnfit(
-                    f"{each} includes {include[1]}, which is not in the project's commit.\n"
+                    f"{including} includes {include[1]}, which is not in the project's commit.\n"
                     "Commit that file inside the project's directory, or remove the line.",
                     case=UNREADABLE,
                 )

@@ -40,7 +40,7 @@ def refuse_stale_lock(project: ProjectFiles, python: PythonRange) -> None:
     if why := _find_staleness(project, lock, python, versions):
         text = f"{lock} is older than {source}: {why}.\nRun `{RENEW[lock]}`, and commit {lock}."
         raise LockStale(text, hint=RENEW[lock])
-    lists = {each: _list_pins(read_versions(project, each)) for each in others}
+    lists = {other: _list_pins(read_versions(project, other)) for other in others}
     if file := requirements.find_requirements_file(project):
         lines = requirements.read_lines(project, file)
         lists[project.path_from_root(file)] = list(requirements.parse_requirements(lines))
@@ -62,18 +62,25 @@ def refuse_stale_lock(project: ProjectFiles, python: PythonRange) -> None:
 def find_unmet_requirements(
     wanted: Iterable[Requirement], versions: Mapping[str, set[str]], python: PythonRange
 ) -> list[str]:
-    """Say for each requirement that the locked versions don't meet what the lock has."""
+    """Return a sentence for each requirement that the locked versions don't meet."""
     unmet = []
-    for each in wanted:
-        locked = versions.get(canonicalize_name(each.name))
-        if each.marker and not each.marker.evaluate(_build_marker_environment(python)):
+    for requirement in wanted:
+        locked = versions.get(canonicalize_name(requirement.name))
+        if requirement.marker and not requirement.marker.evaluate(_build_marker_environment(python)):
             continue
         if locked is None:
-            unmet.append(f"the lock lacks {each.name}")
-        elif locked and not any(each.specifier.contains(one, prereleases=True) for one in locked):
+            unmet.append(f"the lock lacks {requirement.name}")
+        elif locked and not any(requirement.specifier.contains(version, prereleases=True) for version in locked):
             has = " and ".join(sorted(locked))
-            unmet.append(f"{each.name}{each.specifier} is asked for, but the lock has {has}")
+            unmet.append(f"{requirement.name}{requirement.specifier} is asked for, but the lock has {has}")
     return unmet
+
+
+def has_old_pdm_hash(root: ProjectFiles) -> bool:
+    """Say whether pdm.lock has the hash of a PDM before 2.16, which newer ones call stale."""
+    stored_hash = find_nested_table(root.read_toml("pdm.lock"), "metadata").get("content_hash")
+    _, old = _hash_for_pdm(root.read_toml("pyproject.toml"))
+    return bool(stored_hash == f"sha256:{old}")
 
 
 def _build_marker_environment(python: PythonRange) -> dict[str, str]:
@@ -83,41 +90,32 @@ def _build_marker_environment(python: PythonRange) -> dict[str, str]:
 
 def _list_pins(versions: Mapping[str, set[str]]) -> list[Requirement]:
     """A lock with several versions of a package has them for different machines."""
-    pins = (f"{n}=={min(each)}" if len(each) == 1 else n for n, each in versions.items())
+    pins = (f"{name}=={min(locked)}" if len(locked) == 1 else name for name, locked in versions.items())
     return list(requirements.parse_requirements(pins))
 
 
 def _find_staleness(project: ProjectFiles, lock: str, python: PythonRange, versions: Mapping[str, set[str]]) -> str:
+    """Return how the lock differs from its source, or an empty string if it is fresh."""
     root = project.root
     if lock == "uv.lock":
         changed = stale_uv_lock.find_changes(root, python.list_minors())
         return f"they differ in {', '.join(changed)}" if changed else ""
     if lock == "Pipfile.lock":
         meta = find_nested_table(root.read_json(lock), "_meta")
-        written = find_nested_table(meta, "hash").get("sha256")
+        stored_hash = find_nested_table(meta, "hash").get("sha256")
         # Pipenv adds its default source to a Pipfile that names none.
-        hashes = _hash_pipfile({"source": meta.get("sources")} | root.read_toml("Pipfile"))
+        valid_hashes = _hash_pipfile({"source": meta.get("sources")} | root.read_toml("Pipfile"))
     elif lock == "poetry.lock":
-        written = find_nested_table(root.read_toml(lock), "metadata").get("content-hash")
-        hashes = _hash_for_poetry(root.read_toml("pyproject.toml"))
+        stored_hash = find_nested_table(root.read_toml(lock), "metadata").get("content-hash")
+        valid_hashes = _hash_for_poetry(root.read_toml("pyproject.toml"))
     else:
         metadata = find_nested_table(root.read_toml(lock), "metadata")
         if "content_hash" not in metadata or "lock_inputs" in metadata:
             wanted = requirements.read_dependencies(project)
             return "; ".join(find_unmet_requirements(wanted, versions, python)[:3])
-        written = metadata["content_hash"].removeprefix("sha256:")
-        hashes = iter(_hash_for_pdm(root.read_toml("pyproject.toml")))
-    return "" if written in set(hashes) else "its packages have changed since"
-
-
-def _hash_json(value: object, *, is_compact: bool = False) -> str:
-    separators = (",", ":") if is_compact else None
-    text = json.dumps(value, sort_keys=True, separators=separators, default=str)
-    return hashlib.sha256(text.encode()).hexdigest()
-
-
-def _pick_keys(table: Mapping[str, Any], *keys: str) -> dict[str, Any]:
-    return {key: table[key] for key in keys if key in table}
+        stored_hash = metadata["content_hash"].removeprefix("sha256:")
+        valid_hashes = iter(_hash_for_pdm(root.read_toml("pyproject.toml")))
+    return "" if stored_hash in set(valid_hashes) else "its packages have changed since"
 
 
 def _hash_for_poetry(document: Mapping[str, Any]) -> Iterator[str]:
@@ -128,7 +126,7 @@ def _hash_for_poetry(document: Mapping[str, Any]) -> Iterator[str]:
         find_nested_table(document, "project"), "requires-python", "dependencies", "optional-dependencies"
     )
     for groups in (find_nested_table(document, "dependency-groups"), {}):
-        standard = {k: v for k, v in {"project": project, "dependency-groups": groups}.items() if v}
+        standard = {key: table for key, table in {"project": project, "dependency-groups": groups}.items() if table}
         whole = {**standard, "tool": {"poetry": own}} if standard else dict.fromkeys(oldest) | own
         yield _hash_json(whole)
 
@@ -137,23 +135,20 @@ def _hash_pipfile(document: Mapping[str, Any]) -> Iterator[str]:
     """Yield the hashes with names as written, and in the normal form of newer Pipenvs."""
     settings = ("source", "requires", "scripts", "pipfile", "pipenv", "default", "develop")
     groups = {key: value for key, value in document.items() if key not in settings}
-    groups["default"], groups["develop"] = (groups.pop("packages", {}), groups.pop("dev-packages", {}))
-    normal = {key: {canonicalize_name(n): v for n, v in g.items()} for key, g in groups.items()}
+    groups["default"] = groups.pop("packages", {})
+    groups["develop"] = groups.pop("dev-packages", {})
+    normal = {
+        key: {canonicalize_name(name): version for name, version in group.items()} for key, group in groups.items()
+    }
     meta = {"sources": document["source"], "requires": document.get("requires", {})}
-    for each in (groups, normal):
-        yield _hash_json({"_meta": meta, **each}, is_compact=True)
-
-
-def has_old_pdm_hash(root: ProjectFiles) -> bool:
-    """Say whether pdm.lock has the hash of a PDM before 2.16, which newer ones call stale."""
-    written = find_nested_table(root.read_toml("pdm.lock"), "metadata").get("content_hash")
-    _, old = _hash_for_pdm(root.read_toml("pyproject.toml"))
-    return bool(written == f"sha256:{old}")
+    for packages in (groups, normal):
+        yield _hash_json({"_meta": meta, **packages}, is_compact=True)
 
 
 def _hash_for_pdm(document: Mapping[str, Any]) -> tuple[str, str]:
     """Return today's hash, and the one of PDM before 2.16."""
-    project, own = (find_nested_table(document, "project"), find_nested_table(document, "tool", "pdm"))
+    project = find_nested_table(document, "project")
+    own = find_nested_table(document, "tool", "pdm")
     groups = dict[str, list[Any]]()
     for table in (find_nested_table(document, "dependency-groups"), find_nested_table(own, "dev-dependencies")):
         for name, lines in table.items():
@@ -168,3 +163,13 @@ def _hash_for_pdm(document: Mapping[str, Any]) -> tuple[str, str]:
     old["overrides"] = own.get("overrides", resolution.get("overrides", {}))
     today = {"dev-dependencies": groups, "resolution": resolution}
     return _hash_json(shared | today), _hash_json(shared | old)
+
+
+def _hash_json(value: object, *, is_compact: bool = False) -> str:
+    separators = (",", ":") if is_compact else None
+    text = json.dumps(value, sort_keys=True, separators=separators, default=str)
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _pick_keys(table: Mapping[str, Any], *keys: str) -> dict[str, Any]:
+    return {key: table[key] for key in keys if key in table}

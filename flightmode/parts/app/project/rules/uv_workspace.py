@@ -16,10 +16,10 @@ def is_member(root: ProjectFiles, directory: str) -> bool:
 
 def list_members(root: ProjectFiles) -> list[str]:
     """Return the directories of the root and of its members."""
-    found = (each for each in root.list_paths() if each.endswith("/pyproject.toml"))
-    return [".", *(each for each in map(posixpath.dirname, found) if is_member(root, each))]
+    pyprojects = (path for path in root.list_paths() if path.endswith("/pyproject.toml"))
+    return [".", *(directory for directory in map(posixpath.dirname, pyprojects) if is_member(root, directory))]
 
 
 def _match_any(directory: str, patterns: Iterable[object]) -> bool:
     path = PurePosixPath("/", directory)
-    return any(path.match(posixpath.normpath(f"/{each}")) for each in patterns)
+    return any(path.match(posixpath.normpath(f"/{pattern}")) for pattern in patterns)

@@ -10,8 +10,8 @@ from flightmode.errors import ProjectUnfit, RequestRefused, RequestWrong
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ARCHITECTURES, IMAGE_COMMAND, ImageRelease
 from flightmode.operations.local.progress_events import Report
-from flightmode.parts.app.project.git_commit import export_build_context
 from flightmode.parts.app.release.archive import PackedRelease, read_image, write_image_archive
+from flightmode.parts.app.release.image.build_context import export_build_context
 from flightmode.parts.app.release.image.build_image import ImageBuild, build_image, find_engine
 from flightmode.parts.app.release.image.fetch_image import ImageReference, fetch_image
 from flightmode.parts.app.release.image.layer_cache import LayerCache, report_disk_errors

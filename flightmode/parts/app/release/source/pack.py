@@ -1,78 +1,82 @@
-"""Packs one git commit as a release that the machines build from source."""
+"""Packs one git commit as a release that the machines build from source.  It runs on the user's computer."""
 
 import hashlib
+from collections.abc import Mapping
 from pathlib import Path
 
 from flightmode.config.app import Application
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.draft.ignored_build_steps import SourceBuild, describe_ignored_steps
-from flightmode.parts.app.project.git_commit import (
-    GitExport,
-    describe_uncommitted,
-    export_commit,
-    find_outward_links,
-    find_repository_root,
-    hash_words,
-    read_subject,
-    refuse_holes,
-    refuse_secrets,
-    run_git,
+from flightmode.parts.app.project.draft.ignored_build_steps import (
+    SourceBuild,
+    describe_ignored_steps,
+    describe_unused_hooks,
 )
+from flightmode.parts.app.project.git_commit import ExportedCommit, export_commit
 from flightmode.parts.app.project.rules.build_plan import BuildPlan, is_default_plan, plan_build
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
-from flightmode.parts.app.project.rules.heroku_hooks import describe_unused_hooks
 from flightmode.parts.app.project.rules.requirements import drop_editable_marks
 from flightmode.parts.app.release.archive import PackedRelease, write_archive
 from flightmode.parts.app.release.source.frontend import build_frontend
 
 
+def pack_release(project: Path, revision: str, app: Application) -> PackedRelease:
+    """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
+    export = export_commit(project, revision)
+    plan = _check_and_plan(export, app)
+    frontend_folder = ""
+    frontend_files = dict[str, bytes]()
+    if app.frontend:
+        frontend_folder = export.project.path_from_root(app.frontend.output)
+        frontend_files = build_frontend(export.export_repository_for_frontend(), export.prefix, app.frontend)
+    release = _name_release(export, plan, app, frontend_folder, frontend_files)
+    subject = export.read_subject()
+    archive = write_archive(export.tar, plan, frontend_folder, frontend_files, drop_editable_marks(export.project))
+    warnings = [export.describe_uncommitted_changes(includes_workspace=True), *describe_left_out(export.project, app)]
+    return PackedRelease(release, export.commit, subject, archive, "\n".join(warnings).strip())
+
+
 def check_project(directory: Path, app: Application, revision: str = "HEAD") -> BuildPlan:
-    """Raise ProjectUnfit for whatever would stop a deploy, without a server or a build."""
-    return _check_export(export_commit(directory, revision), app)
+    """Check the commit as `pack_release` does, but build and pack nothing.  Raises ProjectUnfit."""
+    return _check_and_plan(export_commit(directory, revision), app)
 
 
-def _check_export(export: GitExport, app: Application) -> BuildPlan:
-    what = export.what
-    refuse_holes(export, find_outward_links(export.tar))
-    refuse_secrets(export.tar, what, "Your application")
-    output = export.project.path_from_root(app.frontend.output) if app.frontend else ""
-    if output.partition("/")[0] in (".", "..") or output == export.project.directory:
+def describe_left_out(project: ProjectFiles, app: Application) -> list[str]:
+    """Return warnings about the build steps that the project declares and that a build from source does not run."""
+    build = SourceBuild(f"{app.migrate}\n{app.build}", app.packages, app.frontend is not None)
+    return [*describe_unused_hooks(project, app.build, app.migrate), *describe_ignored_steps(project, build)]
+
+
+def _check_and_plan(export: ExportedCommit, app: Application) -> BuildPlan:
+    export.refuse_incomplete()
+    export.refuse_cluster_secrets()
+    frontend_folder = export.project.path_from_root(app.frontend.output) if app.frontend else ""
+    if frontend_folder.partition("/")[0] in (".", "..") or frontend_folder == export.project.directory:
         raise ProjectUnfit(
-            f"`app.frontend.output` is no folder inside {what}.\n"
+            f"`app.frontend.output` is no folder inside {export.label}.\n"
             "Let the front end's build write into your project, and name that folder."
         )
     try:
         return plan_build(export.project, app.python_packages)
-    except ProjectUnfit as unfit:
-        raise type(unfit)(f"{what}: {unfit.message}", hint=unfit.hint_text) from None
+    except ProjectUnfit as error:
+        raise type(error)(f"{export.label}: {error.message}", hint=error.hint_text) from None
 
 
-def pack_release(project: Path, revision: str, app: Application) -> PackedRelease:
-    """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
-    export = export_commit(project, revision)
-    plan, commit, what = _check_export(export, app), export.commit, export.what
+def _name_release(
+    export: ExportedCommit, plan: BuildPlan, app: Application, frontend_folder: str, frontend_files: Mapping[str, bytes]
+) -> str:
+    """Return the start of the commit's ID, and a hash of everything else that decides what the deploy does.
+
+    A machine builds and migrates a release only once.  So the same commit needs a new name when these inputs change.
+    """
     # An older Flightmode may have built this commit without its lock or its Python.
-    mark = () if is_default_plan(plan) else ("by plan",)
-    recipe = hash_words(export.prefix, app.build, app.migrate, app.database, *mark)[:4]
-    folder, files = "", dict[str, bytes]()
-    if app.frontend:
-        folder = export.project.path_from_root(app.frontend.output)
-        top = find_repository_root(project, export.prefix)
-        whole = run_git(top, f"{what} can't be packed", "archive", "--format=tar", commit)
-        refuse_secrets(whole, what, "The front end's build")
-        files = build_frontend(whole, export.prefix, app.frontend)
-    if files or app.python_packages:
+    plan_mark = () if is_default_plan(plan) else ("by plan",)
+    inputs_hash = _hash_words(export.prefix, app.build, app.migrate, app.database, *plan_mark)[:4]
+    if frontend_files or app.python_packages:
         # Two builds of one commit may differ.  One name must never stand for both.
-        sums = (f"{hashlib.sha256(data).hexdigest()} {name}" for name, data in files.items())
-        recipe += hash_words(*app.python_packages, folder, *sums)[:8]
-    subject = read_subject(project, export)
-    archive = write_archive(export.tar, plan, folder, files, drop_editable_marks(export.project))
-    uncommitted = describe_uncommitted(find_repository_root(project, export.project.directory))
-    caution = "\n".join((uncommitted, *describe_left_out(export.project, app))).strip()
-    return PackedRelease(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
+        checksums = (f"{hashlib.sha256(content).hexdigest()} {path}" for path, content in frontend_files.items())
+        inputs_hash += _hash_words(*app.python_packages, frontend_folder, *checksums)[:8]
+    return f"{export.commit[:12]}-{inputs_hash}"
 
 
-def describe_left_out(project: ProjectFiles, app: Application) -> list[str]:
-    """Return warnings about what the project declares, and its build from source leaves out."""
-    build = SourceBuild(f"{app.migrate}\n{app.build}", app.packages, app.frontend is not None)
-    return [*describe_unused_hooks(project, app.build, app.migrate), *describe_ignored_steps(project, build)]
+def _hash_words(*words: str) -> str:
+    return hashlib.sha256("\0".join(words).encode(errors="surrogateescape")).hexdigest()
