@@ -140,7 +140,7 @@ class DeployTraffic:
             return progress.list_drain_waits(latest, MachineDrain(machine, app_only=True), revision)
 
         def list_entry_waits(latest: EntryOverview) -> Sequence[PendingCondition]:
-            return [condition for condition in list_waits(now) if condition.topic != "requests"]
+            return [condition for condition in list_waits(latest) if condition.topic != "requests"]
 
         waited = await wait_for_rule(cluster, overview, list_entry_waits, FOLLOW_S, self._report)
         if waited.left:
