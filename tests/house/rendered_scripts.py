@@ -23,8 +23,8 @@ from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.run import scripts as one_off_scripts
 from flightmode.parts.app.deploy.staging import site_files
 from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
-from flightmode.parts.app.machines import disk_scripts as deploy_scripts
-from flightmode.parts.app.machines import lock_scripts
+from flightmode.parts.app.machines import disk_scripts, lock_scripts
+from flightmode.parts.app.machines.steps import HashArchives, Inspect, SaveRecord
 from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.rules.python_version import PythonRange
@@ -197,11 +197,11 @@ def _render_deploy(config: Config) -> Iterator[str]:
         render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64, "/etc/flightmode/app-edited"),
         install_scripts.HAS_BUILD_TOOLS,
         install_scripts.INSTALL_BUILD_TOOLS,
-        deploy_scripts.compare_digests({"/etc/one": "0" * 64}),
-        deploy_scripts.save_record(at, "{}"),
-        deploy_scripts.prune_releases(at, [RELEASE]),
-        deploy_scripts.free_disk_space(at, [RELEASE], 1000),
-        deploy_scripts.receive_file(at, at.archives_dir, RELEASE, "0" * 64),
+        disk_scripts.compare_digests({"/etc/one": "0" * 64}),
+        SaveRecord("{}").render_change(config),
+        disk_scripts.prune_releases(at, [RELEASE]),
+        disk_scripts.free_disk_space(at, [RELEASE], 1000),
+        disk_scripts.receive_file(at, at.archives_dir, RELEASE, "0" * 64),
         image_scripts.prepare_image(at, RELEASE),
         image_scripts.unpack_release(config, RELEASE),
         run_probe(config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)),
@@ -211,8 +211,8 @@ def _render_deploy(config: Config) -> Iterator[str]:
         check_health(config, within_s=5, is_steady=False),
     )
     yield from (lock_scripts.wrap_in_lock(at, _TOKEN, step) for step in steps)
-    yield deploy_scripts.inspect_machine(config)
-    yield deploy_scripts.hash_archives(at)
+    yield Inspect().render(config, _TOKEN)
+    yield HashArchives().render(config, _TOKEN)
     yield distrust_builds(at)
     yield lock_scripts.acquire_lock(at, _TOKEN, "somebody")
     yield lock_scripts.acquire_lock(at, lock_scripts.make_conductor_token(7), "the cluster")

@@ -1,4 +1,8 @@
-"""The application's machines during a deploy: their connections, their lock and their record."""
+"""The application's machines during one deploy: their lock, their state, and the deploy record.
+
+`connect_machines` opens them over SSH.  A conductor uses a subclass with links to the runners.  Either way, the caller
+enters `DeployMachines.hold_lock`, runs steps, and calls `save_record` before and after a change.
+"""
 
 import asyncio
 import base64
@@ -64,7 +68,7 @@ _RENEW_S: Final = 10.0
 _POLL_S: Final = 0.5
 _NODES_WITHIN_S: Final = 2.0
 CATCH_UP_HOLDER: Final = "the cluster's catch-up"
-"""The lock's holder for which others wait, because no person has chosen its time."""
+"""The one owner of the lock for which a deploy waits instead of failing, because a catch-up starts by itself."""
 
 
 class DeployMachines:
@@ -80,7 +84,7 @@ class DeployMachines:
         keys: Sequence[str] = (),
         known: DeployRecord | None = None,
     ) -> None:
-        """`keys` sign and check the copies of the record.  `known` is the record in etcd."""
+        """`keys` sign and verify the copies of the record.  `known` is the record in etcd."""
         self.config = config
         self.links = links
         self.report = report
@@ -90,17 +94,18 @@ class DeployMachines:
         self.seen: dict[str, DeployMachineState] = {}
         """What each machine had at the last `read_state`."""
         self.missing: dict[str, str] = {}
-        """For each machine that has one, a file that `provision` has not installed yet."""
+        """The machines that lack a file which `provision` installs, each with one such file."""
         self.left_out: Collection[str] = ()
-        """These are locked if they answer, but not changed."""
+        """These machines are locked if they answer, but not changed."""
         self.token = secrets.token_hex(8)
+        """Identifies this deploy as the lock's owner."""
         self._keys = keys
         self._known = known if known and known.serial else None
         self._choice = RecordChoice(self.record)
 
     @property
     def present(self) -> list[DeployMachineState]:
-        """The machines that this run may change."""
+        """The machines that this deploy may change."""
         return [machine for name, machine in self.seen.items() if name not in self.left_out]
 
     @property
@@ -109,31 +114,151 @@ class DeployMachines:
 
     @property
     def with_ignored_copy(self) -> tuple[str, ...]:
-        """The machines that may have got a later deploy or rollback from a computer that did not sign it."""
+        """The machines whose unsigned copy of the record may come from a later deploy or rollback."""
         return self._choice.ignored
 
     def is_node(self, name: str) -> bool:
-        """Whether it is a database node.  The witness never runs the application."""
+        """Whether the machine is a database node.  The witness never runs the application."""
         return name in self.config.nodes
 
+    # The lock
+
+    @asynccontextmanager
+    async def hold_lock(self, who: str = "") -> AsyncIterator[None]:
+        """Lock the machines, wait for the steps of a killed deploy, and read their state.  Raises DeployBusy."""
+        acquire = steps.AcquireLock(who or f"{getpass.getuser()}@{socket.gethostname()}")
+        async with AsyncExitStack() as stack:
+            # Always in the same order, so that one of two concurrent deploys gets all machines.
+            for name in sorted(self.links):
+                await self._acquire_lock(name, acquire)
+                stack.push_async_callback(self._release_lock, name, start_reported_task(self._keep_renewing_lock(name)))
+            await run_on_each(self.links, self._wait_for_leftover_step)
+            await self.read_state()
+            try:
+                yield
+            except BaseException:
+                for name in sorted(self.record.drained - {*self.left_out}):
+                    self.report(Caution(f"{name} may still be drained. The next deploy ends that."))
+                raise
+
+    async def _acquire_lock(self, name: str, acquire: steps.AcquireLock) -> None:
+        """Wait for a catch-up that has the lock, but for no other owner."""
+        for attempt in itertools.count():
+            result = await self.run_step(name, acquire)
+            if result.status != lock_scripts.BUSY or result.out.strip() != CATCH_UP_HOLDER:
+                break
+            if attempt == 0:
+                self.report(f"{name}: waiting for {CATCH_UP_HOLDER}")
+            await asyncio.sleep(_POLL_S)
+        if result.status == lock_scripts.BUSY:
+            raise DeployBusy(
+                f"{result.out.strip()} is deploying to {name} now, so nothing was changed.\n"
+                "Wait until that has ended. If that computer has lost its network, "
+                f"this takes {lock_scripts.LEASE_S} s."
+            )
+        if result.status != 0:
+            raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(result)}")
+
+    async def _keep_renewing_lock(self, name: str) -> None:
+        # The next step on that machine reports the lost connection.
+        with suppress(HostUnreachable):
+            while True:
+                await asyncio.sleep(_RENEW_S)
+                await self.run_step(name, steps.RenewLock())
+
+    async def _release_lock(self, name: str, renewal: asyncio.Task[None]) -> None:
+        renewal.cancel()
+        await asyncio.wait([renewal])
+        # The lock ends with the connection or with its lease in any case.
+        with suppress(HostUnreachable):
+            await self.run_step(name, steps.ReleaseLock())
+
+    async def _wait_for_leftover_step(self, name: str) -> None:
+        reported = ""
+        while leftover := (await self.run_step(name, steps.FindLeftoverStep())).out.strip():
+            if leftover != reported:
+                advice = "" if leftover == "step" else f" To end it there: `{sh(t'systemctl stop {leftover}')}`"
+                self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{advice}"))
+            reported = leftover
+            await asyncio.sleep(_POLL_S)
+
+    # Steps
+
+    async def run_step(self, name: str, step: steps.MachineStep, stdin: bytes | None = None) -> RemoteCommandResult:
+        """Run a step, and return its status and output.  Raises DeployBusy if the step needs a lock that is lost."""
+        result = await self.links[name].perform(step, self.token, stdin)
+        if result.status == lock_scripts.BUSY and isinstance(step, steps.LockedStep):
+            raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
+        return result
+
+    async def try_step(self, name: str, step: steps.MachineStep) -> Problem | None:
+        """Run a step, and return its problem if it fails.  Raises DeployBusy, HostUnreachable."""
+        return find_problem(await self.run_step(name, step))
+
+    async def run_checked_step(self, name: str, step: steps.MachineStep) -> Problem | None:
+        """Run a step that ends with the health check, and return why the application is not healthy."""
+        return self.read_check_result(name, await self.run_step(name, step))
+
+    def read_check_result(self, name: str, result: RemoteCommandResult) -> Problem | None:
+        """Return why the health check has failed.  If it has passed, warn of the workers that it could not check."""
+        if result.status not in (0, UNHEALTHY):
+            raise DeployUnfinished(f"{name} could not be switched or checked:\n{failure_output(result)}")
+        if problem := find_problem(result):
+            return problem
+        for line in result.out.splitlines():
+            if line.startswith(UNCHECKED):
+                text = f"{name}: {line.removeprefix(UNCHECKED)} does not run, and was not checked"
+                why = "the database does not answer for its lease. See `flightmode explain FM848`"
+                self.report(Caution(f"{text}: {why}."))
+            elif line.startswith(STILL_FINISHING):
+                text = f"{name}: {line.removeprefix(STILL_FINISHING)} still runs the previous release"
+                self.report(Caution(f"{text}, to finish a task. Its successor starts afterwards, and was not checked."))
+        return None
+
+    # Archives
+
+    async def send_archive(self, name: str, release: str, archive: bytes) -> Problem | None:
+        """Store the release's archive on a machine."""
+        return find_problem(await self.run_step(name, steps.ReceiveArchive(release, compute_digest(archive)), archive))
+
+    async def download_file(self, name: str, step: steps.MachineStep) -> bytes | None:
+        """Return the file that the step prints in Base64, or None if it fails.  The caller must check the digest."""
+        result = await self.run_step(name, step)
+        try:
+            return base64.b64decode(result.out) if result.status == 0 else None
+        except ValueError:
+            return None
+
+    async def read_archive_digests(self, release: str) -> dict[str, str]:
+        """Return the archive's digest on each machine that has built this release.  It is empty if the file is gone."""
+        holders = [name for name, machine in self.seen.items() if release in machine.built]
+        listings = await run_on_each(holders, self.hash_archives)
+        return {name: listing.get(release, "") for name, listing in listings.items()}
+
+    async def hash_archives(self, name: str) -> dict[str, str]:
+        """Return the digest of each release's archive on one machine."""
+        result = await self.run_step(name, steps.HashArchives())
+        lines = (line.partition("  ") for line in result.out.splitlines())
+        return {release: digest for digest, _, release in lines}
+
+    # The state and the record
+
     async def read_state(self) -> None:
-        """Read each machine's releases, and the newest record."""
-        answers = await run_on_each(self.links, lambda name: self.run_step(name, steps.Inspect()))
+        """Inspect all machines, and update `seen`, `missing` and `record`."""
+        results = await run_on_each(self.links, lambda name: self.run_step(name, steps.Inspect()))
         copies = dict[str, RecordCopy]()
-        for name, ran in answers.items():
-            if ran.status != 0:
-                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(ran)}")
-            lines = [line.partition(" ")[::2] for line in ran.out.splitlines()]
-            facts = dict(lines)
-            built = frozenset(value for key, value in lines if key == "built")
+        for name, result in results.items():
+            if result.status != 0:
+                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(result)}")
+            pairs = [line.partition(" ")[::2] for line in result.out.splitlines()]
+            facts = dict(pairs)
             current = facts.get("current", "")
-            has_passed = facts.get("passed") == current
             self.seen[name] = DeployMachineState(
                 name,
                 current,
-                has_passed,
-                built,
-                facts.get("migrated", ""),
+                has_passed=facts.get("passed") == current,
+                built=frozenset(value for key, value in pairs if key == "built"),
+                migrated=facts.get("migrated", ""),
                 has_workers="workers" in facts,
                 is_paused=facts.get("workers") == "paused",
             )
@@ -156,7 +281,7 @@ class DeployMachines:
                 Caution(f"{path} on {name} is ignored, because no deploy wrote it. Has somebody taken {name} over?")
             )
             return None
-        # What an older version has saved from this computer is as good as signed.
+        # A copy that an older version saved from this computer counts as signed.
         is_own = self.digests.has_record(text) and not copy.is_in_dispute
         return replace(copy, is_signed=True) if is_own else copy
 
@@ -172,25 +297,13 @@ class DeployMachines:
         self.record = choice.record
 
     def refuse_disputed_record(self) -> None:
-        """Raise ChangeUnsettled if the machines disagree about the release, and nothing says who is right."""
+        """Raise ChangeUnsettled if the machines' copies of the record differ, and none can be trusted."""
         if self._choice.is_disputed:
             raise ChangeUnsettled(
                 f"the history of releases on {' and '.join(self._choice.ignored)} differs from that of the others, "
                 "and neither is signed. To settle it, run `flightmode deploy`.",
                 hint="flightmode deploy --help",
             )
-
-    async def read_archive_digests(self, release: str) -> dict[str, str]:
-        """Return the digest of its archive on each machine that has built this release.  Empty: it is gone."""
-        holders = [name for name, machine in self.seen.items() if release in machine.built]
-        listings = await run_on_each(holders, self.hash_archives)
-        return {name: listing.get(release, "") for name, listing in listings.items()}
-
-    async def hash_archives(self, name: str) -> dict[str, str]:
-        """Return the digest of each release's archive on one machine."""
-        ran = await self.run_step(name, steps.HashArchives())
-        lines = (line.partition("  ") for line in ran.out.splitlines())
-        return {release: digest for digest, _, release in lines}
 
     async def save_record(
         self, record: DeployRecord, on_saved: Callable[[str], None] | None = None, *, begins_change: bool = False
@@ -199,9 +312,9 @@ class DeployMachines:
 
         `begins_change` says that a deploy or a rollback begins with this record.
         """
-        kept = (*record.history, record.target)
-        digests = {release: digest for release, digest in record.digests.items() if release in kept}
-        # The signer's clock, because a machine could name any time.
+        kept_releases = (*record.history, record.target)
+        digests = {release: digest for release, digest in record.digests.items() if release in kept_releases}
+        # Use the signer's clock, because a compromised machine could report any time.
         serial = choose_serial(self.record, time.time() if begins_change else None)
         self.record = replace(record, serial=serial, digests=digests)
         self._known = self.record
@@ -218,110 +331,7 @@ class DeployMachines:
         await run_on_each(self.present_names, save)
 
     async def publish_record(self) -> None:
-        """Tell the cluster of the record, before the machines get it.  Over SSH, the cluster finds out later."""
-
-    async def send_archive(self, name: str, release: str, archive: bytes) -> Problem | None:
-        """Give a machine the release's archive."""
-        return find_problem(await self.run_step(name, steps.ReceiveArchive(release, compute_digest(archive)), archive))
-
-    async def download_file(self, name: str, step: steps.MachineStep) -> bytes | None:
-        """Return the file that the step prints in Base64, or None if it fails.  The caller must check the digest."""
-        ran = await self.run_step(name, step)
-        try:
-            return base64.b64decode(ran.out) if ran.status == 0 else None
-        except ValueError:
-            return None
-
-    async def try_step(self, name: str, step: steps.MachineStep) -> Problem | None:
-        """Run a step, and return its problem if it fails.  Raises DeployBusy, HostUnreachable."""
-        return find_problem(await self.run_step(name, step))
-
-    async def run_checked_step(self, name: str, step: steps.MachineStep) -> Problem | None:
-        """Run a step that ends in a check, and return why the application is not healthy."""
-        return self.read_check_result(name, await self.run_step(name, step))
-
-    def read_check_result(self, name: str, ran: RemoteCommandResult) -> Problem | None:
-        """Return why the application is not healthy, from the result of a step that ends in a check."""
-        if ran.status not in (0, UNHEALTHY):
-            raise DeployUnfinished(f"{name} could not be switched or checked:\n{failure_output(ran)}")
-        if problem := find_problem(ran):
-            return problem
-        for line in ran.out.splitlines():
-            if line.startswith(UNCHECKED):
-                text = f"{name}: {line.removeprefix(UNCHECKED)} does not run, and was not checked"
-                why = "the database does not answer for its lease. See `flightmode explain FM848`"
-                self.report(Caution(f"{text}: {why}."))
-            elif line.startswith(STILL_FINISHING):
-                text = f"{name}: {line.removeprefix(STILL_FINISHING)} still runs the previous release"
-                self.report(Caution(f"{text}, to finish a task. Its successor starts afterwards, and was not checked."))
-        return None
-
-    async def run_step(self, name: str, step: steps.MachineStep, stdin: bytes | None = None) -> RemoteCommandResult:
-        """Run a step, and return its status and output.  Raises DeployBusy if the step needs a lock that is lost."""
-        ran = await self.links[name].perform(step, self.token, stdin)
-        if ran.status == lock_scripts.BUSY and isinstance(step, steps.LockedStep):
-            raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
-        return ran
-
-    @asynccontextmanager
-    async def hold_lock(self, who: str = "") -> AsyncIterator[None]:
-        """Lock the machines, wait for steps of a killed deploy, and read their state.  Raises DeployBusy."""
-        acquire = steps.AcquireLock(who or f"{getpass.getuser()}@{socket.gethostname()}")
-        async with AsyncExitStack() as stack:
-            # In one order, so that of two deploys one gets all machines.
-            for name in sorted(self.links):
-                ran = await self._acquire_after_catch_up(name, acquire)
-                if ran.status == lock_scripts.BUSY:
-                    raise DeployBusy(
-                        f"{ran.out.strip()} is deploying to {name} now.\n"
-                        "Wait until that has ended. If that computer has lost its network, "
-                        f"this takes {lock_scripts.LEASE_S} s.",
-                        changed_nothing=True,
-                    )
-                if ran.status != 0:
-                    raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(ran)}")
-                stack.push_async_callback(self._release_lock, name, start_reported_task(self._keep_renewing_lock(name)))
-            await run_on_each(self.links, self._wait_for_leftover_step)
-            await self.read_state()
-            try:
-                yield
-            except BaseException:
-                for name in sorted(self.record.drained - {*self.left_out}):
-                    self.report(Caution(f"{name} may still be drained. The next deploy ends that."))
-                raise
-
-    async def _acquire_after_catch_up(self, name: str, acquire: steps.AcquireLock) -> RemoteCommandResult:
-        for tries in itertools.count():
-            ran = await self.run_step(name, acquire)
-            if ran.status != lock_scripts.BUSY or ran.out.strip() != CATCH_UP_HOLDER:
-                break
-            if tries == 0:
-                self.report(f"{name}: waiting for {CATCH_UP_HOLDER}")
-            await asyncio.sleep(_POLL_S)
-        return ran
-
-    async def _keep_renewing_lock(self, name: str) -> None:
-        # The next step on that machine reports the lost connection.
-        with suppress(HostUnreachable):
-            while True:
-                await asyncio.sleep(_RENEW_S)
-                await self.run_step(name, steps.RenewLock())
-
-    async def _release_lock(self, name: str, renewal: asyncio.Task[None]) -> None:
-        renewal.cancel()
-        await asyncio.wait([renewal])
-        # The lock ends with the connection or with its lease in any case.
-        with suppress(HostUnreachable):
-            await self.run_step(name, steps.ReleaseLock())
-
-    async def _wait_for_leftover_step(self, name: str) -> None:
-        reported = ""
-        while leftover := (await self.run_step(name, steps.FindLeftoverStep())).out.strip():
-            if leftover != reported:
-                end = "" if leftover == "step" else f" To end it there: `{sh(t'systemctl stop {leftover}')}`"
-                self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{end}"))
-            reported = leftover
-            await asyncio.sleep(_POLL_S)
+        """A conductor stores the record in etcd here, before the machines get it.  Over SSH, nothing is done."""
 
 
 @asynccontextmanager
@@ -351,7 +361,7 @@ async def connect_machines(
 
 
 async def fetch_cluster_record(cluster_dir: ClusterDir) -> DeployRecord | None:
-    """Return the record in etcd.  None: the nodes have none, or don't answer."""
+    """Ask the nodes for the record in etcd.  Returns None if the nodes have none, or don't answer."""
 
     async def ask(cluster: ClusterClient, node: str) -> DeployRecord | None:
         with suppress(FlightmodeError, TimeoutError):
@@ -364,6 +374,6 @@ async def fetch_cluster_record(cluster_dir: ClusterDir) -> DeployRecord | None:
     with suppress(FlightmodeError):
         nodes = list_database_nodes(cluster_dir.config)
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None), None, nodes) as cluster:
-            answers = await run_on_each(nodes, lambda node: ask(cluster, node))
-            return max(filter(None, answers.values()), key=lambda record: record.serial, default=None)
+            records = await run_on_each(nodes, lambda node: ask(cluster, node))
+            return max(filter(None, records.values()), key=lambda record: record.serial, default=None)
     return None

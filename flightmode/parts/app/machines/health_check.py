@@ -1,8 +1,8 @@
-"""Waits until the application on this machine is healthy.
+"""Waits until the application on this machine is healthy: its page answers, and its units stay up.
 
-This file is sent to the machine, and Debian's Python runs it.  So it imports only the standard
-library.  It exits with `UNHEALTHY`, and prints why, if the application does not become healthy.
-After a switch, it also names the page's stylesheets and scripts that nothing serves.
+`unit_scripts.check_health` sends this file to the machine, where the system's Python runs `main`.  So it imports only
+the standard library.  If the application does not become healthy, it prints why, and exits with `UNHEALTHY`.  After a
+switch, it also names the page's stylesheets and scripts that nothing serves.
 """
 
 import http.client
@@ -23,29 +23,29 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 
 UNHEALTHY = 3
 UNCHECKED = "unchecked: "
-"""Begins a line that names a worker which could not run during a check that has passed."""
+"""Begins a line that names a singleton which could not start, and so was not checked."""
 UNSERVED = "unserved: "
 """Begins a line that names a stylesheet or script of the page which customers would not get."""
 _ASSETS_S = 3.0
 """The time for the page and all its files.  A file that has not answered by then counts as served."""
 _MOST_ASSETS = 40
 _MAY_BE_HASHED = re.compile(r"(?=[\w-]*[0-9A-Z])[\w-]{8}")
-"""Finds what may be a content's hash in a URL.  A page from the application's cache names those of earlier releases."""
+"""Matches what may be a content hash in a URL.  A cached page may name the hashed files of earlier releases."""
 _PAGE_BYTES = 2**20
 _POLL_S = 0.2
 _ANSWER_S = 5.0
 _LOG_LINES = 40
 _REDIRECTS = 8
 _CRASHES = 2
-"""After this many, waiting is useless.  A single one may come from a failover."""
+"""After this many crashes, the check fails at once.  A single one may come from a failover."""
 _LEASE_WITHIN_S = 130.0
-"""A worker that runs once gets a free lease by then (`model/app/worker_lease.py`)."""
-_IS_SETTLED = ("lease: here", "lease: elsewhere", "lease: unknown")
-"""What such a worker tells systemd.  Without the database it can't run, whatever its release."""
+"""A singleton (a worker in `app.run_once`) gets a free lease within this time (`model/app/worker_lease.py`)."""
+_SETTLED_LEASES = ("lease: here", "lease: elsewhere", "lease: unknown")
+"""The statuses of a singleton that pass.  `unknown` means that it can't ask for the lease, whatever its release."""
 _ENTRYPOINT_WATCHER = "entrypoint-wait"
 """A unit has a process of this name until its image's ENTRYPOINT has started the command (`enter_image.py`)."""
-_LISTENS = "0A"
-_REACHED = ("00000000", "0100007F", "0" * 32, "0000000000000000FFFF00000100007F")
+_TCP_LISTEN = "0A"
+_LOOPBACK_LISTENERS = ("00000000", "0100007F", "0" * 32, "0000000000000000FFFF00000100007F")
 """The addresses in /proc/net/tcp and tcp6 that get a connection to 127.0.0.1."""
 
 
@@ -79,64 +79,92 @@ class _Answer:
     """The start of the body, if that is HTML and was asked for."""
 
 
+def main() -> None:
+    """The arguments are the `AppHealthCheck` as JSON, and the Unix time from which a failed unit's log is printed."""
+    check = AppHealthCheck(**json.loads(sys.argv[1]))
+    problem, failed_unit = wait_until_healthy(check)
+    if problem:
+        print(problem)
+        if failed_unit:
+            _print_log(failed_unit, sys.argv[2])
+        sys.exit(UNHEALTHY)
+    for unit in check.units[1:]:
+        if _read_unit_state(unit).get("StatusText") == "lease: unknown":
+            print(f"{UNCHECKED}{unit}")
+    if check.checks_assets:
+        for sentence in list_unserved_assets(check):
+            print(f"{UNSERVED}{sentence}")
+
+
+def _print_log(unit: str, since: str) -> None:
+    with suppress(subprocess.CalledProcessError):
+        # With --since, the option -n of Debian 12's journalctl keeps the first lines.
+        log = _read_command_output("journalctl", "--quiet", "--output=cat", f"--since=@{since}", "-u", unit)
+        print("\n".join(log.splitlines()[-_LOG_LINES:]))
+
+
 def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
-    """Return why the application is not healthy, and the unit at fault.  Empty texts if it is."""
-    began_s = since_s = time.monotonic()
+    """Return why the application is not healthy, and the unit at fault.  Both are empty if it is healthy."""
+    began_s = time.monotonic()
+    steady_since_s = began_s
     lease_awaited_s = began_s
-    first = last = {unit: _read_unit_state(unit) for unit in check.units}
+    first_states = {unit: _read_unit_state(unit) for unit in check.units}
+    previous_states = first_states
     while True:
-        now = {unit: _read_unit_state(unit) for unit in check.units}
-        problem, unit = _find_unstarted_command(check.units)
+        states = {unit: _read_unit_state(unit) for unit in check.units}
+        problem, failed_unit = _find_unstarted_command(check.units)
         counted_from_s = began_s
         if problem:
-            since_s = time.monotonic()
-            # A worker that runs once enters its image only when it has the lease.
+            steady_since_s = time.monotonic()
+            # A singleton enters its image only when it has the lease.
             counted_from_s = lease_awaited_s
         else:
-            problem, unit = _find_health_problem(check, now)
+            problem, failed_unit = _find_health_problem(check, states)
         within_s = check.within_s
         if not problem:
-            problem, unit = _find_unsettled_lease(check, now)
+            problem, failed_unit = _find_unsettled_lease(check, states)
             within_s += _LEASE_WITHIN_S
             if problem:
                 lease_awaited_s = time.monotonic()
-        if any(_identify_run(now[each]) != _identify_run(last[each]) for each in now):
-            since_s = time.monotonic()
-        for each, state in now.items():
-            crashes = int(state["NRestarts"]) - int(first[each]["NRestarts"])
+        if any(_identify_run(states[unit]) != _identify_run(previous_states[unit]) for unit in states):
+            steady_since_s = time.monotonic()
+        previous_states = states
+        for unit, state in states.items():
+            crashes = int(state["NRestarts"]) - int(first_states[unit]["NRestarts"])
             if crashes >= _CRASHES or state["ActiveState"] == "failed":
-                return f"{each} keeps exiting", each
+                return f"{unit} keeps exiting", unit
             if state["ActiveState"] == "inactive":
-                return f"{each} has stopped", each
-        now_s, last = time.monotonic(), now
-        if not problem and now_s - since_s >= check.steady_s:
+                return f"{unit} has stopped", unit
+        now_s = time.monotonic()
+        if not problem and now_s - steady_since_s >= check.steady_s:
             return "", ""
         if problem and now_s - counted_from_s >= within_s:
-            return f"after {within_s:g} s, {problem}", unit
+            return f"after {within_s:g} s, {problem}", failed_unit
         time.sleep(_POLL_S)
 
 
 def _identify_run(state: dict[str, str]) -> tuple[str, bool]:
-    """A worker that runs once keeps its pid when it gets the lease."""
+    """Return a value that changes whenever the command starts.  A singleton keeps its pid when it gets the lease."""
     return state["MainPID"], state.get("StatusText") == "lease: here"
 
 
 def _find_unsettled_lease(check: AppHealthCheck, states: dict[str, dict[str, str]]) -> tuple[str, str]:
-    """A worker that nobody runs may start here soon, and then crash."""
+    """Find a singleton that no machine runs yet.  It may start here soon, and then crash."""
     for unit in check.units[1:]:
-        state = states[unit]
-        if state.get("NotifyAccess") == "all" and state["StatusText"] not in _IS_SETTLED:
+        # Only a singleton's unit has this setting (`render_lease_lines` in `provision/units.py`).
+        is_singleton = states[unit].get("NotifyAccess") == "all"
+        if is_singleton and states[unit]["StatusText"] not in _SETTLED_LEASES:
             return f"no machine has the lease of {unit}: see `flightmode explain FM848`", unit
     return "", ""
 
 
 def _find_unstarted_command(units: list[str]) -> tuple[str, str]:
-    """A unit whose ENTRYPOINT runs something else, such as the web server, would look healthy."""
-    for name in Path("/proc").glob("[0-9]*/comm"):
+    """Find a unit whose image's ENTRYPOINT runs something else, such as the web server.  It would look healthy."""
+    for comm_file in Path("/proc").glob("[0-9]*/comm"):
         with suppress(OSError):
-            if name.read_bytes().strip() != _ENTRYPOINT_WATCHER.encode():
+            if comm_file.read_bytes().strip() != _ENTRYPOINT_WATCHER.encode():
                 continue
-            cgroup = name.with_name("cgroup").read_text()
+            cgroup = comm_file.with_name("cgroup").read_text()
             for unit in units:
                 if f"/{unit}" in cgroup:
                     return f"the image's ENTRYPOINT has not started the command of {unit}", unit
@@ -147,48 +175,49 @@ def _find_health_problem(check: AppHealthCheck, states: dict[str, dict[str, str]
     for unit, state in states.items():
         if state["SubState"] != "running":
             return f"{unit} does not run", unit
-    web = check.units[0] if check.units else ""
+    web_unit = check.units[0] if check.units else ""
     if problem := _probe_health_page(check):
-        return problem, web
-    if web and _list_listening_sockets(check.port) - _list_process_sockets(states[web]["MainPID"]):
-        return f"another program than {web} listens on port {check.port}", web
+        return problem, web_unit
+    if web_unit and _list_listening_sockets(check.port) - _list_process_sockets(states[web_unit]["MainPID"]):
+        return f"another program than {web_unit} listens on port {check.port}", web_unit
     return "", ""
 
 
 def _probe_health_page(check: AppHealthCheck) -> str:
-    """Follow an ordinary page's redirects within the site, because the login page may be broken."""
-    path, cookies = check.path, dict[str, str]()
+    """Return what is wrong with the page.  Follows redirects within the site, because a login page may be broken."""
+    path = check.path
+    cookies = dict[str, str]()
     for _ in range(_REDIRECTS):
-        what = f"GET {path} at 127.0.0.1:{check.port} (Host: {check.host})"
+        request = f"GET {path} at 127.0.0.1:{check.port} (Host: {check.host})"
         try:
             answer = _get_page(check, path, cookies)
         except (OSError, ValueError, http.client.HTTPException) as failure:
-            return f"{what} fails: {getattr(failure, 'strerror', None) or failure}"
+            return f"{request} fails: {getattr(failure, 'strerror', None) or failure}"
         status = answer.status
         if check.status is not None:
-            return "" if status == check.status else f"{what} answers {status}, not {check.status}"
+            return "" if status == check.status else f"{request} answers {status}, not {check.status}"
         if status == 400:
-            return f"{what} answers 400: is {check.host} among the application's allowed hosts?"
+            return f"{request} answers 400: is {check.host} among the application's allowed hosts?"
         if status >= 500:
-            return f"{what} answers {status}"
+            return f"{request} answers {status}"
         if not answer.target:
             return ""
         path = answer.target
-    return f"{what} redirects in a circle: the application must trust X-Forwarded-Proto"
+    return f"{request} redirects in a circle: the application must trust X-Forwarded-Proto"
 
 
 def _get_page(check: AppHealthCheck, path: str, cookies: dict[str, str], html_bytes: int = 0) -> _Answer:
-    """Send one request.  Keeps new cookies."""
+    """Send one request, and add the answer's cookies to `cookies`."""
     headers = {"Host": check.host, "X-Forwarded-Proto": "https", "User-Agent": "Flightmode-probe"}
     if cookies:
         headers["Cookie"] = "; ".join(cookies.values())
-    with closing(http.client.HTTPConnection("127.0.0.1", check.port, timeout=_ANSWER_S)) as link:
-        link.request("GET", path, headers=headers)
-        with link.getresponse() as answer:
+    with closing(http.client.HTTPConnection("127.0.0.1", check.port, timeout=_ANSWER_S)) as connection:
+        connection.request("GET", path, headers=headers)
+        with connection.getresponse() as answer:
             is_html = answer.headers.get_content_type() == "text/html"
             body = answer.read(html_bytes) if is_html and html_bytes else b""
-    for each in answer.headers.get_all("Set-Cookie", ()):
-        cookies[each.partition("=")[0]] = each.partition(";")[0]
+    for cookie in answer.headers.get_all("Set-Cookie", ()):
+        cookies[cookie.partition("=")[0]] = cookie.partition(";")[0]
     location = answer.getheader("Location") if 300 <= answer.status < 400 else None
     target = _find_own_path(check, urljoin(f"https://{check.host}{path}", location), "latin-1") if location else ""
     return _Answer(answer.status, target, body.decode(errors="replace"))
@@ -199,8 +228,8 @@ def _find_own_path(check: AppHealthCheck, url: str, encoding: str) -> str:
     parts = urlsplit(url)
     if parts.hostname != check.host:
         return ""
-    inside = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-    return quote(inside, safe=string.punctuation, encoding=encoding)
+    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+    return quote(target, safe=string.punctuation, encoding=encoding)
 
 
 class _AssetParser(HTMLParser):
@@ -287,7 +316,7 @@ def _is_lasting_file(check: AppHealthCheck, path: str, own_files: set[str] | Non
 
 
 def _read_own_static_files(check: AppHealthCheck) -> set[str] | None:
-    """Return the current release's URLs in the catalog of `static_store.py`, or None if they are unknown."""
+    """Return the current release's URLs in the catalog of `release/static/static_store.py`, or None if unknown."""
     store = Path(check.static_tree).parent
     current = (store.parent / "current").resolve().name
     try:
@@ -302,16 +331,16 @@ def _decode_path(path: str) -> str:
 
 
 def _read_unit_state(unit: str) -> dict[str, str]:
-    wanted = "ActiveState,SubState,MainPID,NRestarts,NotifyAccess,StatusText"
-    shown = _read_command_output("systemctl", "show", f"--property={wanted}", unit)
-    return dict(line.split("=", 1) for line in shown.splitlines())
+    properties = "ActiveState,SubState,MainPID,NRestarts,NotifyAccess,StatusText"
+    output = _read_command_output("systemctl", "show", f"--property={properties}", unit)
+    return dict(line.split("=", 1) for line in output.splitlines())
 
 
 def _list_listening_sockets(port: int) -> set[str]:
-    tables = (each for each in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if each.exists())
+    tables = (table for table in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if table.exists())
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
-    local = {f"{address}:{port:04X}" for address in _REACHED}
-    return {f"socket:[{row[9]}]" for row in rows if row[1] in local and row[3] == _LISTENS}
+    local = {f"{address}:{port:04X}" for address in _LOOPBACK_LISTENERS}
+    return {f"socket:[{row[9]}]" for row in rows if row[1] in local and row[3] == _TCP_LISTEN}
 
 
 def _list_process_sockets(pid: str) -> set[str]:
@@ -321,40 +350,19 @@ def _list_process_sockets(pid: str) -> set[str]:
         with suppress(OSError):
             parent = stat.read_bytes().rpartition(b")")[2].split()[1].decode()
             children.setdefault(parent, []).append(stat.parent.name)
-    family, found = [pid], set()
+    family = [pid]
+    open_files = set()
     for member in family:
         family.extend(children.get(member, ()))
         with suppress(OSError):
-            for each in os.listdir(f"/proc/{member}/fd"):
+            for descriptor in os.listdir(f"/proc/{member}/fd"):
                 with suppress(OSError):
-                    found.add(os.readlink(f"/proc/{member}/fd/{each}"))
-    return found
+                    open_files.add(os.readlink(f"/proc/{member}/fd/{descriptor}"))
+    return open_files
 
 
 def _read_command_output(*command: str) -> str:
     return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout.decode(errors="replace")
-
-
-def main() -> None:
-    """The arguments are the `AppHealthCheck` as JSON, and the time from which the log is of interest."""
-    check = AppHealthCheck(**json.loads(sys.argv[1]))
-    problem, unit = wait_until_healthy(check)
-    if not problem:
-        for each in check.units[1:]:
-            if _read_unit_state(each).get("StatusText") == "lease: unknown":
-                print(f"{UNCHECKED}{each}")
-        if check.checks_assets:
-            for sentence in list_unserved_assets(check):
-                print(f"{UNSERVED}{sentence}")
-        return
-    print(problem)
-    if unit:
-        since = f"--since=@{sys.argv[2]}"
-        with suppress(subprocess.CalledProcessError):
-            # With --since, the option -n of Debian 12's journalctl keeps the first lines.
-            log = _read_command_output("journalctl", "--quiet", "--output=cat", since, "-u", unit)
-            print("\n".join(log.splitlines()[-_LOG_LINES:]))
-    sys.exit(UNHEALTHY)
 
 
 if __name__ == "__main__":

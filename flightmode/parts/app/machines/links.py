@@ -1,4 +1,7 @@
-"""Carries steps to the machines, all at once, and reads their results."""
+"""Carries steps to the machines, works on all of them at once, and turns a failed command into a `Problem`.
+
+A link is either an SSH connection, or a conductor's path to the machine's runner (`runner/relay.py`).
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
@@ -26,7 +29,6 @@ class MachineLink(Protocol):
 
 
 Connect = Callable[[ClusterDir, str], Awaitable[RemoteHost]]
-
 OpenLink = Callable[[str], Awaitable[MachineLink]]
 
 
@@ -45,7 +47,7 @@ class SshLink:
 
 
 async def connect_by_ssh(cluster_dir: ClusterDir, machine: str) -> RemoteHost:
-    """Connect to a machine."""
+    """Log in to a machine with the address and the user that the cluster's directory has for it."""
     return await SshHost.connect(machine, cluster_dir.host_of(machine), ssh_login_of(cluster_dir, machine))
 
 
@@ -67,7 +69,7 @@ async def open_links(
                     return None
                 if not isinstance(failure, HostUnreachable) or len(names) == 1:
                     raise
-                raise build_left_out_error(name, failure) from None
+                raise _build_left_out_error(name, failure) from None
             stack.push_async_callback(link.close)
             return link
 
@@ -80,18 +82,17 @@ async def open_links(
             raise DeployUnfinished(text) from failure
 
 
-def build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
-    """Return the error for a machine that does not answer at the start."""
+def _build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
     remedy = f"Start that machine, or repeat the command with `{sh(t'--without {name}')}`."
-    return MachineLeftOut(f"{failure.message}.\n{remedy}", hint=failure.hint_text, changed_nothing=True)
+    return MachineLeftOut(f"{failure.message}.\nNothing was changed. {remedy}", hint=failure.hint_text)
 
 
 async def run_on_each[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
-    """Work on all machines at once.  The first error is raised when all have ended."""
-    listed = list(names)
+    """Work on all machines at once.  Raises the first error, but only when all have ended."""
+    names = list(names)
     results = dict[str, T]()
-    outcomes = await asyncio.gather(*map(work, listed), return_exceptions=True)
-    for name, outcome in zip(listed, outcomes, strict=True):
+    outcomes = await asyncio.gather(*map(work, names), return_exceptions=True)
+    for name, outcome in zip(names, outcomes, strict=True):
         if isinstance(outcome, BaseException):
             raise outcome
         results[name] = outcome
@@ -104,12 +105,12 @@ async def try_on_each(names: Iterable[str], work: Callable[[str], Awaitable[Prob
     return {name: problem for name, problem in outcomes.items() if problem is not None}
 
 
-def find_problem(ran: RemoteCommandResult) -> Problem | None:
+def find_problem(result: RemoteCommandResult) -> Problem | None:
     """Return a command's problem, or None if it has succeeded."""
-    return None if ran.status == 0 else Problem(failure_output(ran))
+    return None if result.status == 0 else Problem(failure_output(result))
 
 
-def failure_output(ran: RemoteCommandResult) -> str:
+def failure_output(result: RemoteCommandResult) -> str:
     """Return what a failed command has printed.  Never empty."""
-    output = "\n".join(filter(None, (ran.out.strip(), ran.err.strip())))
-    return output or f"exit status {ran.status}"
+    output = "\n".join(filter(None, (result.out.strip(), result.err.strip())))
+    return output or f"exit status {result.status}"

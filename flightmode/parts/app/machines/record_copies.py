@@ -1,12 +1,12 @@
-"""The copies of the deploy record that the machines keep for work over SSH, and which record counts.  Pure.
+"""Decides which deploy record counts: the one in etcd, or one of the copies that the machines keep.  Pure.
 
 The record in etcd counts, unless the owner has written a newer one over SSH, as a rollback without the nodes does.
-The owner's computer and the database nodes sign each copy with the order key, which no application machine has.
-So it does not matter which machine hands a copy over.
+The owner's computer and the database nodes sign each copy with the order key, which no other machine has.  So it does
+not matter from which machine a signed copy is read.
 
-Releases before 0.3.0 stored unsigned copies, and a renewed key voids the signatures.  Such a copy counts
-if a database node has it, or if every machine has it and runs its release.  While there is
-neither a record in etcd nor a signed copy, only a deploy settles a disagreement.
+Releases before 0.3.0 stored unsigned copies, and renewing the key invalidates the signatures.  An unsigned copy counts
+if a database node has it, or if every machine has it and runs its release.  While there is neither a record in etcd
+nor a signed copy, only a deploy settles a disagreement.
 """
 
 import json
@@ -45,12 +45,12 @@ class RecordChoice:
 
 
 def dump_copy(record: DeployRecord, keys: Sequence[str], path: str) -> str:
-    """Return the content of the file at this path."""
+    """Return the signed text for the file at this path.  The signature covers the path."""
     return sign_file(keys[0], path, codec.dump(record)).decode()
 
 
 def load_copy(text: str, keys: Sequence[str], path: str) -> RecordCopy:
-    """The opposite of `dump_copy`.  Raises RecordUnreadable, ValueError or RecursionError."""
+    """Parse the result of `dump_copy`.  Raises RecordUnreadable, ValueError or RecursionError."""
     content = strip_signature(text.encode())
     record = codec.load(DeployRecord, content)
     fields = json.loads(content)
@@ -62,9 +62,9 @@ def load_copy(text: str, keys: Sequence[str], path: str) -> RecordCopy:
 
 
 def has_safe_release_names(record: DeployRecord) -> bool:
-    """Whether a deploy could have written these releases.  Their names get into root's commands."""
-    named = (*record.history, *filter(None, [record.target, record.failed_first]))
-    return all(map(_RELEASE.fullmatch, named))
+    """Whether a deploy could have written these release names.  They become part of root's commands."""
+    releases = (*record.history, *filter(None, [record.target, record.failed_first]))
+    return all(map(_RELEASE.fullmatch, releases))
 
 
 def choose_record(
@@ -82,8 +82,8 @@ def choose_record(
         # All machines are new, or [app] was removed from them.  With the old history, a catch-up could
         # start outdated code, and a deploy of that release would skip its migration.
         return RecordChoice(DeployRecord(known.serial, drains=known.drains))
-    is_proven = known is not None or any(copy.is_signed for copy in copies.values())
-    if is_proven:
+    has_proven_record = known is not None or any(copy.is_signed for copy in copies.values())
+    if has_proven_record:
         copies = {name: copy for name, copy in copies.items() if not copy.is_in_dispute}
     trusted = [] if known is None else [known]
     for name, copy in copies.items():
@@ -92,30 +92,30 @@ def choose_record(
             trusted.append(copy.record)
         elif is_unanimous:
             trusted.append(replace(copy.record, digests={}))
-    claim = _find_newest(copy.record for copy in copies.values())
+    newest_copy = _find_newest(copy.record for copy in copies.values())
     if trusted:
         record = _merge_records(trusted)
         doubted = [name for name, copy in copies.items() if copy.record.serial > record.serial]
     else:
         # Only application machines have answered.  None may vouch for an archive, or overrule another.
-        record = replace(claim, digests={})
+        record = replace(newest_copy, digests={})
         doubted = list(copies)
     ignored = tuple(
         name
         for name, copy in copies.items()
         if copy.is_in_dispute or (name in doubted and not _name_same_releases(copy.record, record))
     )
-    if is_proven or not ignored:
+    if has_proven_record or not ignored:
         return RecordChoice(record, ignored)
     # The deploy that settles the dispute must end the drains of the machines that were left out.
-    return RecordChoice(replace(record, drains=claim.drains), ignored, is_disputed=True)
+    return RecordChoice(replace(record, drains=newest_copy.drains), ignored, is_disputed=True)
 
 
 def choose_serial(record: DeployRecord, begins_at_s: float | None) -> int:
     """Return the serial of the record that follows this one.
 
-    Only the beginning of a deploy or rollback takes the clock.  So of two records that were written without
-    knowledge of each other, the one with the later command counts, and a drain or a catch-up overrules nothing.
+    The serial jumps to the clock's time only when a deploy or a rollback begins.  So if two records were written
+    independently, that of the later command wins, and a drain or a catch-up overrules nothing.
     """
     if begins_at_s is None:
         return record.serial + 1
@@ -133,5 +133,5 @@ def _merge_records(records: Sequence[DeployRecord]) -> DeployRecord:
     return replace(oldest_first[-1], digests=digests)
 
 
-def _name_same_releases(one: DeployRecord, other: DeployRecord) -> bool:
-    return (one.history, one.target) == (other.history, other.target)
+def _name_same_releases(first: DeployRecord, second: DeployRecord) -> bool:
+    return (first.history, first.target) == (second.history, second.target)

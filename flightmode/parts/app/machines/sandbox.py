@@ -1,4 +1,7 @@
-"""Renders the shell that runs the user's commands in the application's sandbox.  Pure."""
+"""The shell commands that run the user's code once, as in a build or a migration.  Pure.
+
+The code runs in a transient unit with the same user, variables and restrictions as the application's own units.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -12,15 +15,13 @@ from flightmode.program_files import render_program
 from flightmode.shell_template import sh
 
 BUILD_S: Final = 1800
-
 BUILD_LIMITS: Final = (
     *(f"TimeoutStartSec={BUILD_S}", "Nice=19", "CPUWeight=10", "OOMScoreAdjust=1000"),
     *("IOSchedulingClass=best-effort", "IOSchedulingPriority=7"),
 )
-
+"""The unit properties that make a build yield to the running application and to PostgreSQL."""
 SPARE_MB: Final = 500
-"""What a build leaves free, because PostgreSQL may use the same disk."""
-
+"""The disk space that a build leaves free, because PostgreSQL may use the same disk."""
 _OUTPUT_LINES: Final = 1000
 """Enough to reach the line above a long traceback, which names the migration."""
 
@@ -35,46 +36,49 @@ def run_in_sandbox(
     *,
     environment_file: str = "",
 ) -> str:
-    """Run a script in the application's sandbox, and print its last lines if it fails.
+    """Run a script in a release, and print its last lines if it fails.
 
-    It runs on if the connection breaks.  It is in a file, because systemd would expand each `$` of
-    an argument.  `systemd-run` waits for a oneshot unit without `--wait`, which would need D-Bus.
+    `lines` are further properties of the unit, and root runs `clean_up` after a failure.  The script runs on if the
+    connection breaks.  It is passed in a file, because systemd would expand each `$` of an argument.  `systemd-run`
+    waits for a oneshot unit without `--wait`, which would need D-Bus.
     """
-    at = config.app.instance
-    log = at.check_log_file if unit == at.check_unit else at.log_file
-    given = [each.strip() for each in render_sandbox(config, environment_file).splitlines()]
-    given = [each for each in given if each and not each.startswith("#")]
-    given += render_disk_tmp(at, unit.removesuffix(".service")).splitlines()
-    given += ["Type=oneshot", f"StandardOutput=append:{log}", "StandardError=inherit", *lines]
-    file = f"{at.deploy_dir}/script"
-    words = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
-    words += [f"--property={each}" for each in given]
+    instance = config.app.instance
+    log = instance.check_log_file if unit == instance.check_unit else instance.log_file
+    sandbox_lines = map(str.strip, render_sandbox(config, environment_file).splitlines())
+    properties = [line for line in sandbox_lines if line and not line.startswith("#")]
+    properties += render_disk_tmp(instance, unit.removesuffix(".service")).splitlines()
+    properties += ["Type=oneshot", f"StandardOutput=append:{log}", "StandardError=inherit", *lines]
+    script_file = f"{instance.deploy_dir}/script"
+    systemd_run = ["systemd-run", "--quiet", "--collect", f"--unit={unit}"]
+    systemd_run += [f"--property={line}" for line in properties]
     return render_program(
         __file__,
         "run_in_sandbox.sh",
         script=script,
-        file=file,
+        file=script_file,
         log=log,
-        systemd_run=join_with_release(at, release, words, f"sh {file}"),
-        free_mb=measure_free_mb(at),
+        systemd_run=join_with_release(instance, release, systemd_run, f"sh {script_file}"),
+        free_mb=measure_free_mb(instance),
         clean_up=clean_up,
         print_log_excerpt=render_log_excerpt(log),
-        at=at,
+        at=instance,
     )
 
 
-def join_with_release(at: AppInstance, release: str, systemd_run: Sequence[str], own_command: str) -> str:
-    """Complete the words of `systemd-run`, so that it runs a command of Flightmode in a release of either kind."""
-    for_image = t'"$([ -f {at.images_dir}/{release} ] && echo {ALLOW_NAMESPACES:raw} || echo RestrictNamespaces=yes)"'
-    start = [at.run_script, f"{at.releases_dir}/{release}", own_command, "own"]
-    return sh(t"{list(systemd_run)} --property={for_image} {start}")
+def join_with_release(instance: AppInstance, release: str, systemd_run: Sequence[str], own_command: str) -> str:
+    """Complete a `systemd-run` command, so that it runs one of Flightmode's own commands in a release or an image."""
+    is_image = t"[ -f {instance.images_dir}/{release} ]"
+    namespaces = t'"$({is_image} && echo {ALLOW_NAMESPACES:raw} || echo RestrictNamespaces=yes)"'
+    start = [instance.run_script, f"{instance.releases_dir}/{release}", own_command, "own"]
+    return sh(t"{list(systemd_run)} --property={namespaces} {start}")
 
 
 def render_log_excerpt(log: str) -> str:
-    """Print the last lines, and earlier failures of packages.  Poetry builds the other packages after those."""
+    """Print a log's last lines, and any earlier lines about a failed package, because Poetry continues after one."""
     earlier = f"head -n -{_OUTPUT_LINES} {log} | grep -aE -m 20 'PEP517 build of|pip wheel .*--use-pep517' || :"
     return f"{{ {earlier}; tail -n {_OUTPUT_LINES} {log}; }} | cut -c 1-500"
 
 
-def measure_free_mb(at: AppInstance) -> str:
-    return f"$(df -B1M --output=avail {at.root} | tail -n 1)"
+def measure_free_mb(instance: AppInstance) -> str:
+    """Return a shell expression for the free space on the disk of the releases."""
+    return f"$(df -B1M --output=avail {instance.root} | tail -n 1)"

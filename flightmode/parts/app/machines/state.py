@@ -29,9 +29,11 @@ class DeployMachineState:
 
     name: str
     current: str = ""
+    """The release to which the link `current` leads.  Empty before the first switch."""
     has_passed: bool = False
-    """Whether `current` was started, and has passed the check."""
+    """Whether `current` was started, and has passed the health check."""
     built: frozenset[str] = frozenset()
+    """The releases whose build is complete."""
     migrated: str = ""
     """The last attempt whose migration has succeeded here."""
     has_workers: bool = False

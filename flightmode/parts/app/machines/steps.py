@@ -1,8 +1,9 @@
-"""Everything that a deploy can ask of a machine.  Pure.
+"""What a step is, and the steps that all subjects use.  Pure.
 
 A step is data, and renders its own shell command from the machine's settings.  So the same steps run over SSH and
-through a machine's runner, and a runner takes no command text.  The annotations are what a runner checks: a field
-that reaches root's shell unquoted has a pattern.  The user's commands run only in the application's sandbox.
+through a machine's runner, and a runner takes no command text.  The runner validates the fields by their annotations:
+a field that reaches root's shell unquoted must have a pattern.  Class names and fields cross the network between
+versions, so keep them.
 """
 
 from collections.abc import Mapping
@@ -12,16 +13,16 @@ from typing import Annotated, ClassVar, Final
 from pydantic import Field
 
 from flightmode.config import Config
-from flightmode.model.app.app_paths import ENVIRONMENT
+from flightmode.model.app.app_paths import ENVIRONMENT, PRODUCTION
 from flightmode.model.app.deploy_record import RELEASE_NAME
-from flightmode.parts.app.machines import disk_scripts, lock_scripts
-from flightmode.parts.app.machines.unit_scripts import check_health
+from flightmode.parts.app.machines import disk_scripts, lock_scripts, unit_scripts
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.facts.detect_stale_local_passwords import LAST_CHANGE
 from flightmode.shell_template import sh
 
 LONG_S: Final = 7 * 86400.0
-"""The limit of a step that has its own, or may take any time.  The link notices a dead machine."""
+"""The timeout of a step that limits its own time, or may take any time.  The link notices a dead machine."""
 _APP_UNIT: Final = r"flightmode-(app|worker-[a-z0-9_-]+)\.service"
 
 Release = Annotated[str, Field(pattern=f"^{RELEASE_NAME}$")]
@@ -32,17 +33,18 @@ AppFile = Annotated[str, Field(pattern=f"^({ENVIRONMENT}|{UNITS}/{_APP_UNIT})$")
 
 @dataclass(frozen=True, slots=True)
 class MachineStep:
-    """One command.  It may be repeated.  `token` stands for the run that holds the machine's lock."""
+    """One command for root on one machine.  It may be repeated."""
 
     within_s: ClassVar[float] = 600.0
 
     def render(self, config: Config, token: str) -> str:
+        """Return the shell command.  `token` identifies the deploy, and is compared with the lock's owner."""
         raise NotImplementedError
 
 
 @dataclass(frozen=True, slots=True)
 class LockedStep(MachineStep):
-    """A step that changes the machine.  It runs only for the lock's owner, and never beside another."""
+    """A step that changes the machine.  It runs only for the lock's owner, and never at the same time as another."""
 
     within_s = LONG_S
 
@@ -50,14 +52,14 @@ class LockedStep(MachineStep):
         return lock_scripts.wrap_in_lock(config.app.instance, token, self.render_change(config))
 
     def render_change(self, config: Config) -> str:
+        """Return the shell command without the locking.  It runs with `set -e`."""
         raise NotImplementedError
-
-
-# The lock
 
 
 @dataclass(frozen=True, slots=True)
 class AcquireLock(MachineStep):
+    """Take the lock, or print who has it and exit with `lock_scripts.BUSY`."""
+
     who: Annotated[str, Field(max_length=300)]
 
     def render(self, config: Config, token: str) -> str:
@@ -66,12 +68,16 @@ class AcquireLock(MachineStep):
 
 @dataclass(frozen=True, slots=True)
 class RenewLock(MachineStep):
+    """Keep the lock for another `lock_scripts.LEASE_S`."""
+
     def render(self, config: Config, token: str) -> str:
         return lock_scripts.renew_lock(config.app.instance, token)
 
 
 @dataclass(frozen=True, slots=True)
 class ReleaseLock(MachineStep):
+    """Give the lock up, unless another deploy has it by now."""
+
     within_s = 10.0
 
     def render(self, config: Config, token: str) -> str:
@@ -80,21 +86,32 @@ class ReleaseLock(MachineStep):
 
 @dataclass(frozen=True, slots=True)
 class FindLeftoverStep(MachineStep):
+    """Print what an interrupted deploy has left running, if anything."""
+
     def render(self, config: Config, token: str) -> str:
         return lock_scripts.find_leftover_step(config.app.instance)
 
 
-# What a machine has
-
-
 @dataclass(frozen=True, slots=True)
 class Inspect(MachineStep):
+    """Print a line `key value` for each fact that `DeployMachines.read_state` needs."""
+
     def render(self, config: Config, token: str) -> str:
-        return disk_scripts.inspect_machine(config)
+        instance = config.app.instance
+        unit_files = [f"{UNITS}/{unit}" for unit in unit_scripts.list_app_units(config)]
+        return render_program(
+            __file__,
+            "inspect_machine.sh",
+            at=instance,
+            needed=[instance.run_script, *unit_files] if config.app.command else [],
+            inspect_workers=unit_scripts.INSPECT_WORKERS if instance == PRODUCTION else "",
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class ReadLastPasswordChange(MachineStep):
+    """Print the machine's record of the last password change, to detect outdated secrets on the owner's computer."""
+
     def render(self, config: Config, token: str) -> str:
         return LAST_CHANGE
 
@@ -111,23 +128,24 @@ class FindChangedFiles(MachineStep):
 
 @dataclass(frozen=True, slots=True)
 class SaveRecord(LockedStep):
-    """Replace the machine's copy of the record.  It comes as text, because it is signed."""
+    """Replace the machine's copy of the record.  The field is text, because the signature covers its bytes."""
 
     text: Annotated[str, Field(pattern="^[ -~]+$")]
 
     def render_change(self, config: Config) -> str:
-        return disk_scripts.save_record(config.app.instance, self.text)
-
-
-# Archives
+        instance = config.app.instance
+        write = disk_scripts.write_atomically(instance, instance.deploy_record_file, self.text)
+        return f"mkdir -p {instance.root}\n{write}"
 
 
 @dataclass(frozen=True, slots=True)
 class HashArchives(MachineStep):
+    """Print a line `digest  release` for each archive."""
+
     within_s = LONG_S
 
     def render(self, config: Config, token: str) -> str:
-        return disk_scripts.hash_archives(config.app.instance)
+        return f"cd {config.app.instance.archives_dir} && sha256sum -- *"
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,15 +161,15 @@ class SendArchive(MachineStep):
 
 @dataclass(frozen=True, slots=True)
 class ReceiveArchive(MachineStep):
-    """Store the step's input, if it has this digest.  An upload that hangs must not hold the lock."""
+    """Store standard input as the archive, if it has this digest.  Not locked, so a hung upload blocks no step."""
 
     within_s = 3600.0
     release: Release
     digest: Digest
 
     def render(self, config: Config, token: str) -> str:
-        at = config.app.instance
-        return disk_scripts.receive_file(at, at.archives_dir, self.release, self.digest)
+        instance = config.app.instance
+        return disk_scripts.receive_file(instance, instance.archives_dir, self.release, self.digest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +184,8 @@ class ForgetBuild(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class FreeDiskSpace(LockedStep):
+    """Prune the releases, and fail unless one with an archive of this size fits on the disk."""
+
     keep: tuple[Release, ...]
     archive_bytes: int
 
@@ -175,27 +195,17 @@ class FreeDiskSpace(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class PruneReleases(LockedStep):
+    """Delete the releases that are neither in `keep` nor in use."""
+
     keep: tuple[Release, ...]
 
     def render_change(self, config: Config) -> str:
         return disk_scripts.prune_releases(config.app.instance, self.keep)
 
 
-# The build
-
-
-# An image
-
-
-# Static files
-
-
-# The running application
-
-
 @dataclass(frozen=True, slots=True)
 class CheckHealth(LockedStep):
-    """`units` are checked instead of all those of [app]."""
+    """Wait until the application is healthy.  `unit_scripts.check_health` explains the fields."""
 
     wait_s: float
     is_steady: bool
@@ -203,14 +213,14 @@ class CheckHealth(LockedStep):
     checks_assets: bool = False
 
     def render_change(self, config: Config) -> str:
-        return check_health(
+        return unit_scripts.check_health(
             config, within_s=self.wait_s, is_steady=self.is_steady, units=self.units, checks_assets=self.checks_assets
         )
 
 
 @dataclass(frozen=True, slots=True)
 class RunScript(LockedStep):
-    """Any script.  Only SSH carries it, for the staging site."""
+    """Run any script, for the staging site.  A runner refuses this step, so it works only over SSH."""
 
     script: str
 

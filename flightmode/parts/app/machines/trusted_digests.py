@@ -1,7 +1,7 @@
-"""What the owner's computer remembers of the releases, besides the signed record.
+"""A file on the owner's computer with the digests that the signed record lacks.
 
-An application's machine may be taken over, so no other machine takes code on its word.  The record has the digest
-of each archive, except for the releases that an older version of Flightmode has deployed.  Those are kept here.
+An application's machine may be compromised, so an archive from one is used only if its digest is known.  The record
+has the digest of each archive, except for the releases that an older version of Flightmode deployed.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ from flightmode.pki.private_files import write_private
 from flightmode.store import codec
 
 DIGESTS: Final = "release-digests.json"
-"""Its name in the cluster's directory."""
+"""The file's name in the cluster's directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,18 +25,18 @@ class KnownDigests:
     """The content of the file."""
 
     archives: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Those that this computer has packed, or has seen on a database node, for each release."""
+    """For each release, the digests of the archives that this computer has packed, or has seen on a database node."""
     record: str = ""
-    """That of the last record that an older version has saved from this computer."""
+    """The digest of the last record that an older version saved from this computer."""
     has_served: bool = False
 
 
 @dataclass(slots=True)
 class DigestFile:
-    """A file that is lost or damaged only makes this computer trust less."""
+    """Reads and writes the file.  If it is lost or damaged, this computer only trusts fewer archives."""
 
     path: Path | None
-    """None if no application's machine takes part.  Nothing is kept then."""
+    """None in a conductor, for the staging site, and if all machines are nodes.  Nothing is stored then."""
     report: Report
 
     def has_archive(self, release: str, archive: bytes) -> bool:
@@ -44,7 +44,7 @@ class DigestFile:
         return compute_digest(archive) in self._read().archives.get(release, ())
 
     def has_record(self, text: str) -> bool:
-        """Whether an older version has saved this record last."""
+        """Whether this is the last record that an older version saved."""
         return compute_digest(text.encode()) == self._read().record
 
     def has_served(self) -> bool:
@@ -58,12 +58,12 @@ class DigestFile:
         for release, digest in digests:
             if release in archives:
                 archives[release].add(digest)
-        kept = {release: tuple(sorted(found)) for release, found in archives.items() if found}
+        kept = {release: tuple(sorted(trusted)) for release, trusted in archives.items() if trusted}
         if kept != known.archives:
             self._write(replace(known, archives=kept))
 
     def note_record(self, record: DeployRecord) -> None:
-        """Remember it if a release has served."""
+        """Set `has_served` once the record names a release that has served."""
         known = self._read()
         if record.good and not known.has_served:
             self._write(replace(known, has_served=True))

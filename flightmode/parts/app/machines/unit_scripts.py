@@ -1,4 +1,7 @@
-"""The shell commands that examine the application's units.  Pure."""
+"""The shell commands that list the application's units on a machine, and check their health.  Pure.
+
+They change nothing.  `deploy/steps.py` and `workers/steps.py` have the commands that restart the units.
+"""
 
 import json
 from collections.abc import Sequence
@@ -14,14 +17,22 @@ from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
 
-STEADY_S: Final = 5.0
-"""How long workers must stay up."""
+WORKERS_RUNTIME_DIR: Final = f"/run/{app_report.RUNTIME}"
+"""Has a directory for each of production's workers, and beside those the markers that pause them."""
+LIST_WORKERS: Final = f"cd {UNITS} && ls -d {app_paths.worker_unit('*')} 2>/dev/null || true"
+"""Prints the installed units of production's workers, whether or not flightmode.toml still names them."""
+INSPECT_WORKERS: Final = f"""[ -z "$({LIST_WORKERS})" ] || echo workers installed
+for each in {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}; do [ ! -e "$each" ] || echo workers paused; done"""
+"""Its last line says whether the machine has workers, and whether they are paused."""
+STILL_FINISHING: Final = "still finishing: "
+"""Begins a line of a switch's output that names a worker whose unit still runs the previous release."""
+_STEADY_S: Final = 5.0
 
 
 def list_app_units(config: Config) -> list[str]:
-    """Return the web server's unit, and then those of the workers."""
-    at = config.app.instance
-    return [at.web_unit, *map(at.worker_unit_name, config.app.workers)] if config.app.command else []
+    """Return the web server's unit, and then those of the workers in flightmode.toml."""
+    instance = config.app.instance
+    return [instance.web_unit, *map(instance.worker_unit_name, config.app.workers)] if config.app.command else []
 
 
 def check_health(
@@ -33,30 +44,25 @@ def check_health(
     since: str = "$(($(date +%s) - 60))",
     checks_assets: bool = False,
 ) -> str:
-    """Wait until the application is healthy, or exit with `health_check.UNHEALTHY`."""
-    site, units = site_of(config), list_app_units(config) if units is None else units
-    wanted = health_check.AppHealthCheck(
-        config.entry.port,
-        site.host if site else "localhost",
-        health_check_path(config),
-        None if config.app.check_path else config.entry.health_status,
-        list(units),
-        within_s,
-        STEADY_S if is_steady and units[1:] else 0.0,
-        # Without an entry, a web server of the user's may have the files.
+    """Run `health_check.py`, which exits with `UNHEALTHY` unless the application is healthy within `within_s`.
+
+    With `is_steady`, the units of an application with workers must also stay up for `_STEADY_S`.  `units` replaces
+    those of [app].  `since` is a shell word for the Unix time from which a failed unit's log is printed.
+    """
+    site = site_of(config)
+    units = list_app_units(config) if units is None else units
+    has_workers = len(units) > 1
+    check = health_check.AppHealthCheck(
+        port=config.entry.port,
+        host=site.host if site else "localhost",
+        path=health_check_path(config),
+        status=None if config.app.check_path else config.entry.health_status,
+        units=list(units),
+        within_s=within_s,
+        steady_s=_STEADY_S if is_steady and has_workers else 0.0,
+        # Without an entry, the user's own web server may serve the files.
         checks_assets=checks_assets and site is not None,
         static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
         static_prefixes=list(config.app.static),
     )
-    return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(wanted))]} {since:raw}")
-
-
-WORKERS_RUNTIME_DIR: Final = f"/run/{app_report.RUNTIME}"
-
-LIST_WORKERS: Final = f"cd {UNITS} && ls -d {app_paths.worker_unit('*')} 2>/dev/null || true"
-
-STILL_FINISHING: Final = "still finishing: "
-
-INSPECT_WORKERS: Final = f"""[ -z "$({LIST_WORKERS})" ] || echo workers installed
-for each in {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}; do [ ! -e "$each" ] || echo workers paused; done"""
-"""Its last line says whether the machine has workers, and whether they are paused."""
+    return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(check))]} {since:raw}")

@@ -25,17 +25,17 @@ from flightmode.provision.desired.desired_state import (
 
 def add_environment(config: Config, home: Path, machine: str, bundle: HostBundle) -> HostBundle:
     """Add the application's variables.  Only its machines get them."""
-    return (
-        replace(bundle, environment=build_app_environment(config, home)) if machine in app_machines(config) else bundle
-    )
+    if machine not in app_machines(config):
+        return bundle
+    return replace(bundle, environment=build_app_environment(config, home))
 
 
 def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
-    """Add the user, the packages, the units and the environment."""
+    """Add the packages, the directories, the scripts, the units and the environment file."""
     if host.name not in app_machines(config):
         return host
     is_node = host.role is not HostRole.APP
-    limits = DesiredFile(f"{UNITS}/{SLICE}", render_slice_unit(beside_database=is_node).encode(), PUBLIC)
+    slice_file = DesiredFile(f"{UNITS}/{SLICE}", render_slice_unit(beside_database=is_node).encode(), PUBLIC)
     units = render_app_units(config).items()
     return replace(
         host,
@@ -48,7 +48,7 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
         },
         files=(
             *host.files,
-            limits,
+            slice_file,
             build_cleanup_file(app_paths.PRODUCTION),
             DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), ROOT_OWNED),
             DesiredFile(app_paths.PRODUCTION.enter_image_program, ENTER_PROGRAM.encode(), ROOT_OWNED),
@@ -59,6 +59,6 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
             ),
             *(DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units),
         ),
-        # A node's proxy comes with the application, also without an entry.
+        # A node that runs the application gets a proxy, even without an entry.
         entry_ports={**host.entry_ports, config.proxy.port: PROXY} if is_node else host.entry_ports,
     )

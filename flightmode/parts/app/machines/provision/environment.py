@@ -38,7 +38,7 @@ def build_app_environment(config: Config, home: Path) -> dict[str, str]:
 
 
 def _build_defaults(config: Config, home: Path) -> dict[str, str]:
-    """Return the variables that the user's own replace.  `QUEUE_URL` may name another service."""
+    """Return the variables that the user may override.  The user's `QUEUE_URL` may name another service."""
     return {} if config.cache.memory_mb is None else {"QUEUE_URL": queue_url(config, home)}
 
 
@@ -90,23 +90,23 @@ def _read_secrets_file(path: Path) -> str:
     check_private(path)
     try:
         return decode_text_file(path.read_bytes())
-    except ValueError as wrong:
-        raise _build_secrets_error(path, str(wrong)) from None
+    except ValueError as failure:
+        raise _build_secrets_error(path, str(failure)) from None
 
 
-def _find_binding_problem(each: Binding, reserved: Container[str]) -> str:
+def _find_binding_problem(binding: Binding, reserved: Container[str]) -> str:
     """Say what is wrong with a line, or nothing."""
-    if each.error or (each.key is not None and each.value is None):
+    if binding.error or (binding.key is not None and binding.value is None):
         return "is not NAME=value. Close each quote, and put a value of several lines in quotes"
-    if each.key is None or each.value is None:
+    if binding.key is None or binding.value is None:
         return ""
-    if not VARIABLE.fullmatch(each.key):
+    if not VARIABLE.fullmatch(binding.key):
         return "has no valid name: use letters, digits and _, and begin with a letter"
-    if each.key in reserved:
-        return f"sets {each.key}, which Flightmode sets itself: remove the line, or rename it"
-    if len(f"{each.key}={each.value}".encode()) > _LONGEST_BYTES:
+    if binding.key in reserved:
+        return f"sets {binding.key}, which Flightmode sets itself: remove the line, or rename it"
+    if len(f"{binding.key}={binding.value}".encode()) > _LONGEST_BYTES:
         return "has a value of more than 128 kB, which Linux passes to no program"
-    if any(map(_is_unicode_noncharacter, each.value)):
+    if any(map(_is_unicode_noncharacter, binding.value)):
         return "has a Unicode noncharacter, which systemd refuses: encode the value in base64"
     return ""
 
@@ -115,10 +115,10 @@ def _is_unicode_noncharacter(character: str) -> bool:
     return "\ufdd0" <= character <= "\ufdef" or ord(character) & 0xFFFE == 0xFFFE
 
 
-def _binding_line_number(each: Binding) -> int:
+def _binding_line_number(binding: Binding) -> int:
     """The parser counts from the blank lines before a binding."""
-    text = each.original.string
-    return each.original.line + text[: len(text) - len(text.lstrip())].count("\n")
+    text = binding.original.string
+    return binding.original.line + text[: len(text) - len(text.lstrip())].count("\n")
 
 
 def _build_secrets_error(path: Path, text: str) -> AppSecretsWrong:
@@ -144,10 +144,13 @@ def parse_environment_file(environment: bytes) -> dict[str, str]:
 
 def recover_secrets_file(environment: bytes, config: Config, home: Path) -> str:
     """Return the text of a secrets file from a machine's `render_environment_file`, for `regain`."""
-    ours, defaults, lines = (_build_flightmode_variables(config, home), _build_defaults(config, home), [])
+    ours = _build_flightmode_variables(config, home)
+    defaults = _build_defaults(config, home)
+    lines = []
     for name, value in parse_environment_file(environment).items():
         # python-dotenv has the same escapes for quotes and backslashes, and none for these two.
-        plain = re.sub(r"\\(.)", lambda found: found[1] if found[1] in "`$" else found[0], value)
+        plain = re.sub(r"\\(.)", lambda escape: escape[1] if escape[1] in "`$" else escape[0], value)
         is_ours = name in ours or defaults.get(name) == plain
-        lines += [] if is_ours else [f'{name}="{escape_references(plain)}"\n'.replace("\r", "\\r")]
+        if not is_ours:
+            lines.append(f'{name}="{escape_references(plain)}"\n'.replace("\r", "\\r"))
     return "".join(lines)

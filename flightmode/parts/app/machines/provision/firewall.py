@@ -1,7 +1,7 @@
 """Keeps the application from link-local addresses, and off Flightmode's ports.  Pure.
 
-A provider serves a machine's secrets at a link-local address.  And a process on one of our ports
-gets the passwords and requests that are meant for us.
+A provider's metadata service has a link-local address, and serves the machine's secrets.  A process that listens on
+one of Flightmode's ports would get the passwords and requests that are meant for Flightmode.
 """
 
 from dataclasses import replace
@@ -26,7 +26,7 @@ rm -f {UNITS}/{GUARD}
 
 
 def add_app_firewall(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
-    """Add the rules and their unit.  All parts that have ports must be there already."""
+    """Add the rules, and the guard that loads them.  All parts must have added their ports to `host` already."""
     if not host.app_files:
         return host
     web_port = DesiredFile(WEB_PORT_FILE, f"define web_port = {config.entry.port}\n".encode(), PUBLIC, (GUARD,))
@@ -41,14 +41,16 @@ def add_app_firewall(config: Config, host: DesiredHost, _: HostBundle) -> Desire
 
 
 def guard_host_ports(host: DesiredHost) -> DesiredHost:
-    """Write the host's ports into the guard's files.  A plan may have left a port to the application."""
+    """Write the host's ports into the guard's files.  Called again after planning, which can remove a port."""
     if GUARD not in host.units:
         return host
     ports = sorted({*host.ports, *host.entry_ports, *host.cache_ports})
     texts = {FIREWALL_RULES: render_rules(ports), f"{UNITS}/{GUARD}": _render_unit(ports)}
-    for limits in (each for each in host.files if each.path == f"{UNITS}/{SLICE}"):
-        texts[limits.path] = limits.content.decode().partition(_DENY)[0] + "".join(f"{_DENY}{n}\n" for n in ports)
-    files = (replace(each, content=texts[each.path].encode()) if each.path in texts else each for each in host.files)
+    deny_lines = "".join(f"{_DENY}{port}\n" for port in ports)
+    for file in host.files:
+        if file.path == f"{UNITS}/{SLICE}":
+            texts[file.path] = file.content.decode().partition(_DENY)[0] + deny_lines
+    files = (replace(file, content=texts[file.path].encode()) if file.path in texts else file for file in host.files)
     return replace(host, files=tuple(files))
 
 
@@ -80,15 +82,15 @@ include "{IMAGE_RULES.replace(".nft", "*.nft")}"
 
 
 def render_guard_script(ports: list[int]) -> str:
-    """Render the guard's loop.  It frees our ports, and loads the rules again after a flush."""
-    told = 'echo "the application is killed, because it listens on a port of Flightmode"'
-    kill = f"{told}; systemctl kill --signal=KILL {SLICE} || exit 1"
+    """Render the guard's loop.  It kills an application that listens on our ports, and reloads flushed rules."""
+    log = 'echo "the application is killed, because it listens on a port of Flightmode"'
+    kill = f"{log}; systemctl kill --signal=KILL {SLICE} || exit 1"
     load = f"/usr/sbin/nft list table {FIREWALL_TABLE} >/dev/null 2>&1 || {_LOAD}"
     return render_port_watch(ports, app_paths.USER, kill, 5, load)
 
 
 def _render_unit(ports: list[int]) -> str:
-    """A guard that fails is not active, because its loop fails again at once after a restart."""
+    """Render the guard's unit.  A broken guard fails again right after each restart, so it does not appear active."""
     return f"""[Unit]
 Description=Flightmode: keeps your application from link-local addresses and Flightmode's ports
 After=nftables.service

@@ -12,7 +12,7 @@ from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
 
 _FLIGHTMODE_VARIABLES: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL")
-_NAMED: Final = 3
+_MOST_NAMES_SHOWN: Final = 3
 
 
 def list_secret_obstacles(config: Config, host: DesiredHost, facts: HostFacts) -> Iterator[str]:
@@ -25,7 +25,7 @@ def list_secret_obstacles(config: Config, host: DesiredHost, facts: HostFacts) -
     wanted = parse_environment_file(contents[0]).keys() - not_secret
     if installed and not wanted:
         yield (
-            f"would lose all of the application's secrets ({join_first_names(sorted(installed), _NAMED)}), "
+            f"would lose all of the application's secrets ({join_first_names(sorted(installed), _MOST_NAMES_SHOWN)}), "
             f"because {config.app.secrets_file} has none. Restore that file from {app_paths.ENVIRONMENT} there: "
             "see docs/how-to/lost-directory.md. To delete them, remove app.secrets_file from flightmode.toml"
         )

@@ -13,12 +13,12 @@ def render_port_watch(ports: Collection[int], user: str, stop: str, every_s: int
     """Render a loop that runs `stop` when the user listens on one of these ports.
 
     Debian 12's systemd can't refuse the bind, because it is built without `SocketBindDeny=`.
-    Each round also runs `also`.  The loop exits with 1 if that or its look at the ports fails.
+    Each round also runs `also`.  The loop exits with 1 if that fails, or if the sockets can't be listed.
     """
-    which = " or ".join(f"sport = :{each}" for each in sorted(ports))
-    look = f'found=$(ss -Htlne "{which}") || {{ echo "the ports can\'t be watched"; exit 1; }}'
+    port_filter = " or ".join(f"sport = :{port}" for port in sorted(ports))
+    list_sockets = f'found=$(ss -Htlne "{port_filter}") || {{ echo "the ports can\'t be watched"; exit 1; }}'
     listens = 'echo "$found" | grep -qw "uid:$uid"'
     return (
-        f"uid=$(id -u {user}) || exit 1; while :; do {look}; if {listens}; then {stop}; fi; "
+        f"uid=$(id -u {user}) || exit 1; while :; do {list_sockets}; if {listens}; then {stop}; fi; "
         f"{also} || exit 1; sleep {every_s}; done"
     )

@@ -1,8 +1,10 @@
 #!/bin/sh
-## Hosts keep this file.  Each command of the application starts through it.
+## Hosts keep this file as /etc/flightmode/app/run.  Every command of the application starts through it: the units of
+## units.py, jobs, builds and migrations.  It enters the release, and replaces itself with the command.
 # Made by `flightmode provision`.  Usage: run RELEASE_DIRECTORY COMMAND [own]
 set -e
-## See parts/app/workers/boot_hold.py.  A proxy that says nothing for a minute can't end the hold.
+## Only a worker's unit has such a RUNTIME_DIRECTORY.  parts/app/workers/boot_hold.py explains the hold.  The proxy writes
+## into its file if this machine is behind.  If the file stays empty for a minute, the proxy is down, and the worker starts.
 # After a boot, a worker waits until the machine is known to have the wanted release.
 case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
     tries=300
@@ -10,6 +12,8 @@ case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
         while [ -s @boot_hold@ ]; do /bin/sleep 1; done
         /bin/sleep 0.2
     done
+    ## parts/app/workers/replace_workers.py creates both markers.  `RESUME_WORKERS` in parts/app/workers/steps.py removes
+    ## the first, and the reboot the second.  The link `current` is resolved only after this wait.
     # It also waits while a deploy has paused it, and for a planned reboot, unless that is five minutes late.
     while [ -e "$RUNTIME_DIRECTORY@paused:raw@" ] ||
         [ -n "$(/usr/bin/find "$RUNTIME_DIRECTORY@rebooting:raw@" -mmin -5 2>/dev/null)" ]; do

@@ -40,14 +40,14 @@ REMOVAL: Final = f"""set -e
 ! systemctl is-active --quiet {RUNNER_UNIT} || systemctl stop {RUNNER_UNIT}
 rm -f {UNITS}/{RUNNER_TRIGGER} {UNITS}/{RUNNER_UNIT}
 """
-"""A command that removes both units.  It comes before the application's stop, which a step could undo."""
+"""A command that removes both units.  It must run before the application is stopped, or a step could restart that."""
 
 
 def _render_runner_unit(machine: str) -> str:
     """Render the runner's unit.  It has no sandbox, because its steps install packages and start units.
 
-    The request stays until the runner has ended, in whatever way.  If a call still waits then, the
-    proxy asks again.  A limit on starts would stop the trigger for good.  `User=` sets `HOME`.
+    The proxy's request file is removed when the runner exits, for whatever reason.  If a call still waits then, the
+    proxy creates it again.  A start rate limit would disable the trigger permanently.  `User=` sets `HOME`.
     """
     command = render_python_command("-I", "-m", "flightmode.daemon.release_runner")
     return f"""[Unit]

@@ -20,11 +20,11 @@ FIREWALL_UNIT: Final = STAGING.unit_name("firewall")
 CACHE_UNIT: Final = STAGING.unit_name("cache")
 RULES: Final = f"{STAGING.directory}/firewall.nft"
 COPY_RULE: Final = f"{STAGING.directory}/copy.nft"
-"""Opens the way to the staging copy.  `deploy --staging` writes it."""
+"""The file with the rule that lets the site reach the staging database.  `deploy --staging` writes it."""
 MEMORY_PERCENT: Final = 20
 _TABLE: Final = "inet flightmode_staging_site"
 _FLAGS: Final = "tcp flags & (syn | ack)"
-_OF_RUN: Final = ("systemd/resolve", "systemd/journal", "resolvconf", "NetworkManager")
+_VISIBLE_IN_RUN: Final = ("systemd/resolve", "systemd/journal", "resolvconf", "NetworkManager")
 """What the resolver and the log need."""
 
 SLICE_UNIT: Final = f"""[Unit]
@@ -46,9 +46,9 @@ def render_site_port_watch(ports: Collection[int]) -> str:
 
     The rules keep requests from such a socket, but production could not start again.
     """
-    told = 'echo "the staging site is stopped, because it listens on a port of production"'
+    log = 'echo "the staging site is stopped, because it listens on a port of production"'
     stop = f"systemctl kill --signal=KILL {STAGING.slice}; systemctl stop {STAGING.slice}"
-    return render_port_watch(ports, STAGING.user, f"{told}; {stop}", 2)
+    return render_port_watch(ports, STAGING.user, f"{log}; {stop}", 2)
 
 
 def render_firewall_unit(config: Config) -> str:
@@ -91,10 +91,11 @@ def render_firewall_rules(config: Config) -> str:
     flightmode.toml names.  Only the entry gets answers, so the password can't be bypassed.  A SYN
     cookie has no user, so from production's ports the rules drop more than the handshake.
     """
-    table, entry = config.app.staging, config.entry
-    own = f"{{ {table.port}{'' if config.cache.memory_mb is None else f', {table.cache_port}'} }}"
-    closed = sorted(list_production_ports(config).keys() - {entry.http_port, entry.https_port})
-    machines = "".join(f"    {_render_address_match(each)} goto refuse\n" for each in _list_addresses(config))
+    staging = config.app.staging
+    entry = config.entry
+    own_ports = f"{{ {staging.port}{'' if config.cache.memory_mb is None else f', {staging.cache_port}'} }}"
+    closed_ports = sorted(list_production_ports(config).keys() - {entry.http_port, entry.https_port})
+    machine_rules = "".join(f"    {_render_address_match(host)} goto refuse\n" for host in _list_addresses(config))
     callers = f'{{ "root", "{entry_controller_settings.USER}", "{STAGING.user}" }}'
     return f"""# Made by `flightmode provision`.
 table {_TABLE} {{
@@ -103,20 +104,20 @@ table {_TABLE} {{
   }}
 {REFUSE_CHAIN}
   chain site {{
-    oifname "lo" tcp sport {own} {_FLAGS} != syn accept
-    tcp sport {own} drop
+    oifname "lo" tcp sport {own_ports} {_FLAGS} != syn accept
+    tcp sport {own_ports} drop
     {_FLAGS} == syn | ack drop
     tcp sport {{ {", ".join(map(str, sorted(list_production_ports(config))))} }} drop
-    ip daddr 127.0.0.1 tcp dport {own} accept
+    ip daddr 127.0.0.1 tcp dport {own_ports} accept
     meta l4proto {{ tcp, udp }} th dport 53 accept
     jump copy
     oifname "lo" goto refuse
-    tcp dport {{ {", ".join(map(str, closed))} }} goto refuse
-{machines}  }}
+    tcp dport {{ {", ".join(map(str, closed_ports))} }} goto refuse
+{machine_rules}  }}
   chain output {{
     type filter hook output priority filter; policy accept;
     meta skuid "{STAGING.user}" jump site
-    ip daddr 127.0.0.1 tcp dport {own} {_FLAGS} == syn meta skuid != {callers} goto refuse
+    ip daddr 127.0.0.1 tcp dport {own_ports} {_FLAGS} == syn meta skuid != {callers} goto refuse
   }}
 }}
 include "{COPY_RULE.replace(".nft", "*.nft")}"
@@ -135,8 +136,8 @@ def _render_address_match(address: str) -> str:
 def _list_addresses(config: Config) -> list[str]:
     """Return the cluster's addresses, and the link-local ones, where a provider keeps secrets."""
     site = site_of(config)
-    hosts = [each.host for each in config.nodes.values()]
-    hosts += [each.host for each in config.provision.apps.values()]
+    hosts = [node.host for node in config.nodes.values()]
+    hosts += [machine.host for machine in config.provision.apps.values()]
     public = site.probed_addresses if site else ()
     return list(dict.fromkeys((*hosts, *public, "169.254.0.0/16", "fe80::/10")))
 
@@ -146,15 +147,15 @@ def render_isolation(config: Config) -> str:
 
     It gets an empty /run and /etc/flightmode.  That also hides a socket that is made later.
     """
-    sockets = [Path(each) for each in config.postgres.also_at if each.startswith("/")]
+    sockets = [Path(address) for address in config.postgres.also_at if address.startswith("/")]
     sockets += [] if config.proxy.socket_dir is None else [config.proxy.socket_dir]
     # Its /tmp is private already.
-    hidden = [PRODUCTION.root, PRODUCTION.home, *(str(e) for e in sockets if e != Path("/tmp"))]
-    shown = [STAGING.directory, STAGING.deploy_dir, *(f"/run/{each}" for each in _OF_RUN)]
+    hidden = [PRODUCTION.root, PRODUCTION.home, *(str(path) for path in sockets if path != Path("/tmp"))]
+    shown = [STAGING.directory, STAGING.deploy_dir, *(f"/run/{name}" for name in _VISIBLE_IN_RUN)]
     lines = [
         "OOMScoreAdjust=1000",
         "TemporaryFileSystem=/run:ro /etc/flightmode:ro",
-        *(f"BindReadOnlyPaths=-{each}" for each in shown),
-        *(f"InaccessiblePaths={quote_argument(f'-{each}').replace('$$', '$')}" for each in hidden),
+        *(f"BindReadOnlyPaths=-{path}" for path in shown),
+        *(f"InaccessiblePaths={quote_argument(f'-{path}').replace('$$', '$')}" for path in hidden),
     ]
-    return "".join(f"{each}\n" for each in lines)
+    return "".join(f"{line}\n" for line in lines)

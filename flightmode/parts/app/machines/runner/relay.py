@@ -1,4 +1,4 @@
-"""The conductor's way to the runners, through its own node's API."""
+"""The conductor's links to the runners, through its own node's API."""
 
 import asyncio
 import json
@@ -18,9 +18,9 @@ from flightmode.process.background_tasks import start_reported_task
 from flightmode.remote.port import RemoteCommandResult
 
 CONNECT_S: Final = 15.0
-_AGAIN_S: Final = 0.2
-_BETWEEN_ASKS_S: Final = 0.02
-"""A runner waits before it says that a step still runs.  One that does not must not keep the API busy."""
+_RETRY_S: Final = 0.2
+_BETWEEN_POLLS_S: Final = 0.02
+"""A runner normally delays its reply while a step runs.  This pause keeps a faulty one from flooding the API."""
 _PING_EVERY_S: Final = 10.0
 _FORGET_S: Final = 2.0
 _HINT: Final = "journalctl -u flightmode-release-runner -u flightmode-proxy"
@@ -59,7 +59,7 @@ class RunnerLink:
                 reply, chunk = await self._advance(Call(verb="advance", step_id=step_id, input_offset=offset), piece)
                 offset += len(piece)
         while reply.outcome is None:
-            await asyncio.sleep(_BETWEEN_ASKS_S)
+            await asyncio.sleep(_BETWEEN_POLLS_S)
             reply, chunk = await self._advance(Call(verb="advance", step_id=step_id))
         return await self._fetch_result(step_id, reply.outcome, chunk)
 
@@ -112,14 +112,14 @@ class RunnerLink:
                     problem = "the runner does not answer"
                     if answer.problem:
                         problem = f"the node's API does not relay to the runner: {answer.problem}"
-                    await asyncio.sleep(_AGAIN_S)
+                    await asyncio.sleep(_RETRY_S)
         except TimeoutError:
             raise self._build_error(problem) from None
         except ValueError:
             raise self._build_error("the runner's reply is malformed") from None
 
     async def _keep_awake(self) -> None:
-        """Spare the next step a start of the runner, while other machines have their turn."""
+        """Keep the runner alive while other machines have their turn, so that the next step need not start it."""
         while True:
             await asyncio.sleep(_PING_EVERY_S)
             with suppress(HostUnreachable):

@@ -32,7 +32,7 @@ IDLE_S: Final = SILENT_S + 15.0
 """Without a call for this long, a step is forgotten and the runner exits.  Its conductor has given up by then."""
 _WAIT_S: Final = 3.0
 """The longest wait of a call for its step's end.  Each reply is a sign of life."""
-_AGAIN_S: Final = 0.5
+_RETRY_S: Final = 0.5
 
 ExecuteStep = Callable[[Mapping[str, Any], bytes | None], Awaitable[RemoteCommandResult]]
 
@@ -100,7 +100,7 @@ class StepTable:
             self._steps = {key: step for key, step in self._steps.items() if step.is_running or step.asked_s > since_s}
 
     async def _start_and_wait(self, step: _Step) -> None:
-        """Start the step unless another conductor's runs, such as the migration of one that has died.
+        """Start the step, unless a step of another conductor still runs, such as a dead conductor's migration.
 
         Only a call starts a step, so it does not start long after its own conductor has died.
         """
@@ -144,7 +144,7 @@ class _NodePoller:
                 if answer.problem:
                     if answer.problem != last_problem:
                         _log.warning("can't take calls from a node", url=self._node_url, why=answer.problem)
-                    await asyncio.sleep(_AGAIN_S)
+                    await asyncio.sleep(_RETRY_S)
                 elif answer.body:
                     task = start_reported_task(self._reply(answer.body))
                     self._replies.add(task)

@@ -1,7 +1,7 @@
 """Lets the proxy start its machine's runner when a node has a call for it.
 
 The request is an empty file, for which a unit waits.  So the proxy has no right over the runner, and
-tells it nothing.  A node says "yes" for as long as a call waits, so no request is lost for good.
+tells it nothing.  A node says "yes" for as long as a call waits, so a lost request is repeated.
 """
 
 import asyncio

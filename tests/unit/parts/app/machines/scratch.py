@@ -18,9 +18,11 @@ class Scratch:
     """A `RemoteHost`.  Programs in `bin/` stand in for those of systemd."""
 
     def __init__(self, home: Path, port: int = 8000) -> None:
-        self.home, self.root, self.port = home, home / "app", port
-        for each in ("bin", "etc", "units"):
-            (home / each).mkdir(parents=True)
+        self.home = home
+        self.root = home / "app"
+        self.port = port
+        for directory in ("bin", "etc", "units"):
+            (home / directory).mkdir(parents=True)
         self.environment = {"PATH": f"{home}/bin:/usr/bin:/bin", "MACHINE": str(home)}
 
     def program(self, name: str, text: str) -> None:
@@ -44,8 +46,8 @@ class Scratch:
 
     def sh(self, command: str, stdin: bytes = b"") -> RemoteCommandResult:
         words = ["sh", "-c", self.moved(command)]
-        done = subprocess.run(words, input=stdin, capture_output=True, env=self.environment, cwd="/", check=False)
-        return RemoteCommandResult(done.returncode, done.stdout.decode(), done.stderr.decode())
+        result = subprocess.run(words, input=stdin, capture_output=True, env=self.environment, cwd="/", check=False)
+        return RemoteCommandResult(result.returncode, result.stdout.decode(), result.stderr.decode())
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> RemoteCommandResult:
         return await asyncio.to_thread(self.sh, command, stdin or b"")

@@ -57,7 +57,8 @@ def test_the_answer_must_come_from_the_unit(check: AppHealthCheck, monkeypatch: 
 
 
 def test_a_worker_that_keeps_exiting_fails_it(check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
-    crashes, web = count(), RUNS | {"MainPID": str(os.getpid())}
+    crashes = count()
+    web = RUNS | {"MainPID": str(os.getpid())}
 
     def state_of(unit: str) -> dict[str, str]:
         return web if unit == "web" else web | {"NRestarts": str(next(crashes))}
@@ -83,7 +84,7 @@ def test_a_worker_may_wait_only_for_a_lease_that_another_machine_has(
         WorkerLeaseHolder.UNKNOWN,
         WorkerLeaseHolder.NOBODY,
     )
-    assert [judge(f"lease: {each}") for each in holders] == ["", "", "", "mail"]
+    assert [judge(f"lease: {holder}") for holder in holders] == ["", "", "", "mail"]
     assert judge("") == "mail"
 
 
@@ -94,12 +95,13 @@ async def test_a_deploy_warns_of_a_worker_that_could_not_run(
         state = RUNS | {"MainPID": str(os.getpid()), "NotifyAccess": "all", "StatusText": status}
         monkeypatch.setattr(health_check, "_read_unit_state", lambda _: state)
         health_check.main()
-        remote, said = AsyncMock(), list[object]()
+        remote = AsyncMock()
+        warnings = list[object]()
         remote.run.return_value = RemoteCommandResult(0, capsys.readouterr().out, "")
         config = parse_config(WITH_ENTRY)
-        machines = DeployMachines(config, {"a": SshLink(config, remote)}, said.append)
+        machines = DeployMachines(config, {"a": SshLink(config, remote)}, warnings.append)
         assert await machines.run_checked_step("a", RunScript("")) is None
-        return said
+        return warnings
 
     monkeypatch.setattr("sys.argv", ["check", json.dumps(asdict(check)), "0"])
     assert await list_warnings("lease: here") == await list_warnings("lease: elsewhere") == []
@@ -107,15 +109,16 @@ async def test_a_deploy_warns_of_a_worker_that_could_not_run(
 
 
 def test_a_switch_watches_the_workers_for_a_while_and_waits_for_the_start() -> None:
-    def asked(settings: str) -> tuple[list[str], float, float]:
+    def parse_check(settings: str) -> tuple[list[str], float, float]:
         script = switch_release(parse_config(f"{WITH_ENTRY}start_s = 77\n{settings}"), "a")
         (sent,) = re.findall(r"""'(\{"port".*\})' """, script)
         check = AppHealthCheck(**json.loads(sent))
         return check.units, check.within_s, check.steady_s
 
-    web, mail = "flightmode-app.service", "flightmode-worker-mail.service"
-    assert asked('workers = { mail = "send" }') == ([web, mail], 77, 5)
-    assert asked("") == ([web], 77, 0)
+    web = "flightmode-app.service"
+    mail = "flightmode-worker-mail.service"
+    assert parse_check('workers = { mail = "send" }') == ([web, mail], 77, 5)
+    assert parse_check("") == ([web], 77, 0)
 
 
 class Pages(BaseHTTPRequestHandler):
@@ -144,10 +147,10 @@ def test_an_ordinary_page_passes_unless_customers_would_get_an_error() -> None:
     with HTTPServer(("127.0.0.1", 0), Pages) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         check = AppHealthCheck(server.server_port, "shop.example", "/", None, [], 0, 0)
-        found = {path: wait_until_healthy(replace(check, path=path))[0] for path in (*passing, *failing)}
+        problems = {path: wait_until_healthy(replace(check, path=path))[0] for path in (*passing, *failing)}
         server.shutdown()
-    assert [path for path, problem in found.items() if not problem] == list(passing)
-    assert all(why in found[path] for path, why in failing.items())
+    assert [path for path, problem in problems.items() if not problem] == list(passing)
+    assert all(why in problems[path] for path, why in failing.items())
 
 
 def test_check_path_asks_for_no_certain_status() -> None:

@@ -59,21 +59,21 @@ def test_the_applications_variables_overrule_those_of_the_image() -> None:
 @pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
 def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str) -> None:
     entrypoint = write_entrypoint(tmp_path, text)
-    for ran in (
+    for result in (
         run(entrypoint, "migrate", "echo migrating"),
         run(entrypoint, "words", "echo", "by hand"),
         run(entrypoint, "command", "echo job", variables=IN_JOB),
         run(["env", *entrypoint, "production"], "migrate", "echo one; echo two"),
     ):
-        assert (ran.returncode, "ENTRYPOINT has not started" in ran.stderr) == (127, True)
+        assert (result.returncode, "ENTRYPOINT has not started" in result.stderr) == (127, True)
 
 
 @pytest.mark.parametrize("last_lines", ['exec "$@"', "exec $@", 'eval "$*"', '"$@"\ntrue', '"$@" | cat'])
 def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Path, last_lines: str) -> None:
     entrypoint = write_entrypoint(tmp_path, f"export BY=start\n{last_lines}")
     for status in (0, 3):
-        ran = run(entrypoint, "migrate", f'echo "{{$BY}}  here"; exit {status}')
-        assert (ran.returncode, ran.stdout) == (status, "{start}  here\n")
+        result = run(entrypoint, "migrate", f'echo "{{$BY}}  here"; exit {status}')
+        assert (result.returncode, result.stdout) == (status, "{start}  here\n")
 
 
 @pytest.mark.parametrize(
@@ -84,8 +84,8 @@ def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Pa
     ],
 )
 def test_an_entrypoint_gets_its_own_verbs(tmp_path: Path, text: str, command: str) -> None:
-    ran = run(write_entrypoint(tmp_path, text), "migrate", command)
-    assert (ran.returncode, ran.stdout) == (0, f"{command}\n")
+    result = run(write_entrypoint(tmp_path, text), "migrate", command)
+    assert (result.returncode, result.stdout) == (0, f"{command}\n")
 
 
 def test_a_worker_keeps_the_process_that_gets_the_signals(tmp_path: Path) -> None:
@@ -123,25 +123,25 @@ SERVES_BY_DEFAULT = 'case $1 in bash|sh) exec "$@" ;; *) echo serving; exec slee
 def test_a_migration_that_became_the_web_server_is_ended(tmp_path: Path) -> None:
     image = {"entrypoint": write_entrypoint(tmp_path, SERVES_BY_DEFAULT), "cmd": ["web"]}
     arguments = list_arguments(image, "migrate", "echo migrating", within_s=0.2)
-    ran = subprocess.run(arguments, capture_output=True, text=True, timeout=30, start_new_session=True, check=False)
-    assert ran.returncode == -signal.SIGKILL
-    assert f'entrypoint = [] into [app.image], and command = "{tmp_path}/start web" into [app]' in ran.stderr
+    result = subprocess.run(arguments, capture_output=True, text=True, timeout=30, start_new_session=True, check=False)
+    assert result.returncode == -signal.SIGKILL
+    assert f'entrypoint = [] into [app.image], and command = "{tmp_path}/start web" into [app]' in result.stderr
 
 
 def test_a_web_server_in_another_process_group_is_ended_too(tmp_path: Path) -> None:
     # Like an init, `timeout` starts a process group.  The output stays open as long as the server runs.
     image = {"entrypoint": ["timeout", "20", *write_entrypoint(tmp_path, SERVES_BY_DEFAULT)]}
     arguments = list_arguments(image, "command", "echo job", variables=IN_JOB, within_s=1)
-    ran = subprocess.run(arguments, capture_output=True, timeout=10, check=False)
-    assert (ran.returncode, ran.stdout) == (-signal.SIGKILL, b"serving\n")
+    result = subprocess.run(arguments, capture_output=True, timeout=10, check=False)
+    assert (result.returncode, result.stdout) == (-signal.SIGKILL, b"serving\n")
 
 
 def test_no_command_starts_without_its_watcher(tmp_path: Path) -> None:
     arguments = list_arguments({"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}, "command", "echo working")
     # Only the second fork fails, as it does at a unit's limit of tasks.
     arguments[2] = f"import os; os.register_at_fork(after_in_child=lambda: delattr(os, 'fork'))\n{_EXECUTE}"
-    ran = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
-    assert (ran.returncode, ran.stdout) == (127, "")
+    result = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
+    assert (result.returncode, result.stdout) == (127, "")
 
 
 def test_a_worker_that_gets_its_lease_late_has_time_for_its_entrypoint(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -180,8 +180,8 @@ def test_the_stall_guard_takes_neither_the_relay_nor_the_watcher_for_a_program(t
     ):
         for process in (watcher, worker):
             process.stdout.readline()
-        (found,) = find_worker_programs({"mail": [relay.pid, watcher.pid, worker.pid]})
-    assert (found.pid, found.is_alone) == (worker.pid, True)
+        (program,) = find_worker_programs({"mail": [relay.pid, watcher.pid, worker.pid]})
+    assert (program.pid, program.is_alone) == (worker.pid, True)
 
 
 def test_a_worker_is_not_healthy_until_its_entrypoint_has_started_it(tmp_path: Path) -> None:
@@ -272,5 +272,5 @@ def test_the_stall_guard_finds_the_worker_behind_an_entrypoint(tmp_path: Path, i
     with subprocess.Popen([*entrypoint, *worker], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as started:
         assert started.stdout is not None
         worker_pid = int(started.stdout.readline())
-        (found,) = find_worker_programs({"mail": [started.pid, worker_pid]})
-    assert (found.pid, found.busy_children) == (worker_pid, 0)
+        (program,) = find_worker_programs({"mail": [started.pid, worker_pid]})
+    assert (program.pid, program.busy_children) == (worker_pid, 0)

@@ -1,4 +1,4 @@
-"""Tests the lock and the short scripts in a real shell."""
+"""Tests the shell commands of the lock, of the disk, and of a migration and a switch, in a real shell."""
 
 import hashlib
 import os
@@ -101,7 +101,7 @@ def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     (machine.root / "previous").symlink_to(releases / "b")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=releases / "c"):
         full = machine.sh("set -e\n" + disk_scripts.free_disk_space(PRODUCTION, ["d"], 2**60))
-    assert sorted(each.name for each in releases.iterdir()) == [*"abcd"]
+    assert sorted(release.name for release in releases.iterdir()) == [*"abcd"]
     assert full.status == 1
     assert "MB free, and a new release needs" in full.out
     receive = disk_scripts.receive_file(PRODUCTION, PRODUCTION.archives_dir, "f", hashlib.sha256(b"whole").hexdigest())
@@ -130,8 +130,8 @@ def test_the_migration_runs_in_the_sandbox_and_counts_only_if_it_succeeds(tmp_pa
     for status in (3, 0):
         command = f'migrate = "echo $PGOPTIONS; exit {status}"'
         config = parse_config(WITH_ENTRY.replace('migrate = "migrate"', command), name="it")
-        ran = machine.sh("set -e\n" + run_migration(config, "a", "a.1"))
-        assert (ran.status, ran.out) == ((1, "-c a=b -c lock_timeout=5000\n") if status else (0, ""))
+        result = machine.sh("set -e\n" + run_migration(config, "a", "a.1"))
+        assert (result.status, result.out) == ((1, "-c a=b -c lock_timeout=5000\n") if status else (0, ""))
         assert (machine.root / "migrated").exists() == (status == 0)
     assert "--property=User=flightmode-app " in (tmp_path / "words").read_text()
 
@@ -147,10 +147,11 @@ def test_a_failure_inside_the_migration_is_not_hidden(tmp_path: Path, command: s
 
 
 def test_a_worker_that_the_toml_does_not_name_gets_the_release_too(tmp_path: Path) -> None:
-    machine, units = Scratch(tmp_path), ["flightmode-app.service", "flightmode-worker-x.service"]
+    machine = Scratch(tmp_path)
+    units = ["flightmode-app.service", "flightmode-worker-x.service"]
     machine.root.mkdir()
-    for each in units:
-        (tmp_path / "units" / each).touch()
+    for unit in units:
+        (tmp_path / "units" / unit).touch()
     machine.program("bin/systemctl", '#!/bin/sh\necho MainPID=0; echo "$@" >> $MACHINE/calls')
     until_the_check = switch_release(parse_config(WITH_ENTRY, name="it"), "a").rpartition("\n/usr/bin/py")[0]
     assert machine.sh(until_the_check).status == 0
