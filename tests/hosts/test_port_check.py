@@ -76,7 +76,7 @@ class Net:
     async def refusals(self) -> list[str]:
         with pytest.raises(HostUnfit) as refused:
             await self.check()
-        return refused.value.message.splitlines()[1:]
+        return refused.value.message.splitlines()
 
 
 @pytest.fixture

@@ -38,7 +38,7 @@ class Host:
 async def problems(**hosts: Host) -> list[str]:
     with pytest.raises(HostUnfit) as caught:
         await plan_all_hosts(CONFIG, [want(name) for name in hosts], hosts, NOTHING_NEW)
-    return caught.value.message.split("\n  ")[1:]
+    return caught.value.message.split("\n  ")
 
 
 def blamed(told: list[str]) -> list[str]:
