@@ -1,6 +1,6 @@
 """Checks an edit that gives the cluster another first storage."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from flightmode.backups.pgbackrest.settings import SECOND_FILES, all_secret_names
@@ -17,24 +17,26 @@ from flightmode.provision.step import HostPlan
 from flightmode.shell_template import sh
 
 
-async def check_new_storage(cluster_dir: ClusterDir, plans: Sequence[HostPlan], report: Report) -> None:
+async def check_new_storage(
+    cluster_dir: ClusterDir, plan_nodes: Callable[[], Awaitable[Sequence[HostPlan]]], report: Report
+) -> None:
     """Warn if [backup] names a storage that lacks the history.  Raises RequestWrong.
 
-    A cluster that does not answer must still be repairable.
+    A cluster that does not answer must still be repairable.  `plan_nodes` is called only if the storages are swapped.
     """
     backup = cluster_dir.config.backup
     if backup.kind is None:
         return
     try:
         async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
-            found = await fetch_backups(cluster)
+            backups = await fetch_backups(cluster)
     except FlightmodeError as failure:
         if backup.second is not None:
             report(Caution(f"Skipping the check whether [backup] has the cluster's history. Cause: {failure.message}"))
         return
-    if is_working_second_storage(found, name_storage(backup)):
-        check_keys_exchanged(cluster_dir.home / "secrets", backup.kind, plans)
-    if (warning := check_storage_change(found, name_storage(backup))) is not None:
+    if is_working_second_storage(backups, name_storage(backup)):
+        check_keys_exchanged(cluster_dir.home / "secrets", backup.kind, await plan_nodes())
+    if (warning := check_storage_change(backups, name_storage(backup))) is not None:
         report(Caution(f"warning: {warning}"))
 
 

@@ -341,11 +341,18 @@ async def _connect_and_plan(
         for words in list_cautions(plans):
             report(Caution(words))
         await check_etcd_data_present(cluster_dir, known, remotes)
-        if any(each.has_database and each.steps for each in plans):
-            await check_new_storage(cluster_dir, plans, report)
+        await _check_storage_of_changed_nodes(cluster_dir, plans, report)
         await check_ports(config, hosts, remotes, report, is_preview=cluster_dir.is_draft)
         plans = await plan_locales(config, plans, remotes, report)
         yield _PlannedRun(hosts, remotes, release, plans)
+
+
+async def _check_storage_of_changed_nodes(cluster_dir: ClusterDir, plans: Sequence[HostPlan], report: Report) -> None:
+    async def get_plans() -> Sequence[HostPlan]:
+        return plans
+
+    if any(plan.has_database and plan.steps for plan in plans):
+        await check_new_storage(cluster_dir, get_plans, report)
 
 
 async def _reload_and_await_health(

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from flightmode.config.derived.derive_entry_site import entry_machines
+from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import (
     HostRefused,
     HostUnreachable,
@@ -29,6 +30,7 @@ from flightmode.operations.checks.cluster_health import (
 )
 from flightmode.operations.checks.extensions_before_switchover import check_standby_extensions, primary_and_standbys
 from flightmode.operations.checks.node_identity import check_no_node_moved
+from flightmode.operations.checks.storage_change import check_new_storage
 from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.clients.submit_and_await_request import OperatorRequest, operator_client, submit_and_wait
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -102,7 +104,11 @@ class RollingUpdate:
         Raises RequestWrong, RequestRefused, RequestUnfinished, and what `run_plans` raises.
         """
         await check_no_node_moved(self._cluster_dir, self._lost)
-        steps, order = 0, self.order_machines(await self.find_healthy_primary())
+        steps = 0
+        order = self.order_machines(await self.find_healthy_primary())
+        # Whatever it is for, this installs flightmode.toml, and so any edit of [backup].
+        nodes = [name for name in order if name in list_database_nodes(self._cluster_dir.config)]
+        await check_new_storage(self._cluster_dir, partial(self.plan_machines, nodes), self._report)
         if self._release.name:
             # For all machines at once: no build may begin, or fail, in the middle of an upgrade.
             hosts = [self.desired_host(name) for name in order]
