@@ -40,6 +40,11 @@ def test_every_page_of_the_manual_has_a_place() -> None:
     assert len(build_navigation(ROOT)) > 1
 
 
+def test_the_manual_stays_short_enough_to_read() -> None:
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    assert sum(len(page.read_text().split()) for page in pages) <= 90_000
+
+
 def test_the_navigation_follows_the_index(root: Path) -> None:
     codes = {"Codes": ["codes/README.md", "codes/one.md"]}
     assert build_navigation(root)[1] == {"Help": [codes, {"Risks": "project/security.md"}]}
