@@ -6,7 +6,9 @@ version. No client reaches the new version earlier, so until then the standby ca
 old directory, and lose no commit. Its claim and the swap change the same key, so at most one succeeds.
 A directory whose files pg_upgrade may have linked never starts again.
 
-They come before the ordinary rules, and yield to them by returning None. Without a record of an
+If the standby is lost after pg_upgrade has begun, there is no way back, so the leader finishes alone.
+
+These rules come before the ordinary ones, and yield to them by returning None. Without a record of an
 upgrade in the state, and without a request for one, they always yield.
 
 `begin.py` accepts the request and waits for the checks. `leader.py` and `follower.py` take the
