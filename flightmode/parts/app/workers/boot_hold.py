@@ -1,13 +1,12 @@
-"""Keeps the workers and jobs of a machine that has booted from running a release that nobody wants.
+"""Keeps the workers and jobs of a machine that has booted from running an outdated release.
 
-systemd-tmpfiles creates the file `app_paths.BOOT_HOLD` at each boot, and at no other time.  While it
-exists, a worker waits inside its started unit, and this machine takes no lease and claims no job.
-So neither the boot nor `systemctl restart` waits for it.  A switch to a release removes the file,
-and so does the proxy, with this module.  Then nothing is held until the next boot.
+systemd-tmpfiles creates the file `app_paths.BOOT_HOLD` at each boot, and at no other time.  While it exists, this
+machine takes no lease and claims no job, and each worker waits in `machines/provision/run_in_release.sh`.  The unit
+counts as started meanwhile, so neither the boot nor `systemctl restart` waits.  The step `Switch` removes the file, and
+so does the proxy, with `BootHold`.
 
-The hold has no limit while the nodes name another release, even if the catch-up keeps failing.  A
-task that waits, or that another machine takes, is not lost.  Old code may drop a task that it does
-not know, or write wrong data.
+The hold has no time limit while the nodes name another release, even if the catch-up keeps failing.  A task that
+waits, or that another machine takes, is not lost.  Old code may drop a task that it does not know, or write wrong data.
 """
 
 import asyncio
@@ -38,10 +37,10 @@ class HoldTimes:
 
 @dataclass(frozen=True, slots=True)
 class WantedRelease:
-    """What the nodes have said."""
+    """The nodes' answer."""
 
     name: str = ""
-    """Empty if none knows."""
+    """Empty if no node knows it."""
     is_answered: bool = False
 
 
@@ -67,7 +66,7 @@ async def ask_wanted_release(client: NodeApiClient, urls: Sequence[str], within_
 
 @dataclass(frozen=True, slots=True)
 class BootHold:
-    """The proxy's part in the hold."""
+    """Asks the nodes which release this machine should run, and ends the hold when the workers may start."""
 
     client: NodeApiClient
     list_urls: Callable[[], Sequence[str]]
@@ -91,7 +90,7 @@ class BootHold:
 
     async def _wait_for_reason_to_start(self) -> str:
         now_s = asyncio.get_running_loop().time
-        heard_s = now_s()
+        answered_s = now_s()
         while True:
             # The file remembers this across a restart of the proxy.
             is_behind = self._file.stat().st_size > 0
@@ -101,12 +100,12 @@ class BootHold:
             if wanted.name and wanted.name == self._read_release():
                 return "this machine has the wanted release"
             if wanted.name:
-                heard_s = now_s()
+                answered_s = now_s()
                 if not is_behind:
                     self._mark_as_behind(wanted.name)
             elif wanted.is_answered and not is_behind:
                 return "no node knows of a wanted release"
-            elif now_s() - heard_s >= (self.times.next_answer_s if is_behind else self.times.first_answer_s):
+            elif now_s() - answered_s >= (self.times.next_answer_s if is_behind else self.times.first_answer_s):
                 return "no node names the wanted release"
             await asyncio.sleep(self.times.every_s)
 

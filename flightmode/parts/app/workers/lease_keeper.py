@@ -1,7 +1,7 @@
-"""Takes and renews the lease of one worker that runs once.  `rules/lease.py` has the rule.
+"""Takes and renews the lease of one singleton, in the proxy's process.  `rules/lease.py` has the rule.
 
-It only writes a deadline.  The worker's unit enforces that, so the worker outlasts a restart of
-the proxy, and stops if the proxy dies or hangs.
+The keeper only writes a deadline, which `provision/worker_exit_lease.sh` enforces in the worker's unit.  So the worker
+outlasts a restart of the proxy, and stops if the proxy dies or hangs.
 """
 
 from collections.abc import Callable
@@ -46,13 +46,18 @@ class LeaseKeeper:
         now_s: Callable[[], float],
         make_token: Callable[[], str],
     ) -> None:
-        self._worker, self._machine, self._table, self._file = worker, machine, table, file
-        self._now_s, self._make_token = now_s, make_token
+        self._worker = worker
+        self._machine = machine
+        self._table = table
+        self._file = file
+        self._now_s = now_s
+        self._make_token = make_token
 
     async def run_round(self, *, can_run: bool) -> None:
-        """Renew, claim or only look.  Raises PostgresError, OSError.
+        """Renew the lease if this machine has it, or else read its row and claim it if it is free.
 
-        `can_run` says whether the worker's unit is started here.  If not, the lease runs out.
+        `can_run` says whether the worker's unit is started here.  If not, the lease expires.  Raises PostgresError,
+        OSError.
         """
         memory = await self._file.load_memory() or LeaseMemory(self._now_s())
         try:

@@ -1,4 +1,7 @@
-"""The leases of the workers that run once.  `parts/jobs/postgres/claims.py` creates their table."""
+"""The singletons' leases in PostgreSQL.  `parts/jobs/postgres/claims.py` creates their table.
+
+The proxy imports this module only when it needs a lease, because psycopg takes memory.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -8,7 +11,7 @@ from flightmode.postgres.jobs_database_connection import JobsConnection, connect
 from flightmode.postgres.sql.connection import Connection
 
 _ANSWER_S: Final = 10.0
-"""Short enough for several tries within a lease."""
+"""Short enough for several attempts within a lease."""
 _SERVER: Final = "extract(epoch FROM pg_postmaster_start_time())::text"
 _READ: Final = f"""
 SELECT {_SERVER}, coalesce(token, ''), coalesce(machine, ''), coalesce(renewals, 0)

@@ -1,6 +1,7 @@
-"""Looks at the application on this machine: its release, its workers, and its scanned files.
+"""Builds the proxy's report on this machine's application: its release, its workers, and the files in its home.
 
-Any user may.  It needs no D-Bus: processes come from /proc, and each worker records its own exits.
+This needs no privileges and no D-Bus: processes come from /proc, and each worker records its own exits.  The
+application can write most of the files that are read here, so none of them is trusted.
 """
 
 import json
@@ -15,29 +16,30 @@ from typing import Final
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.app_report import AppReport, LocalFiles, StallState
 from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
-from flightmode.parts.app.workers.rules.hung_web_server import TOLD_S
+from flightmode.parts.app.workers.rules.hung_web_server import RESTART_REPORTED_S
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 
 _UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:/|$)", re.M)
 _WEB: Final = ""
 """Stands for the web server among the workers' names."""
+_SUSPENDED: Final = b"T"
 _MOST_BYTES: Final = 16384
-_SCAN_LASTS_S: Final = 3600.0
-_STALLS_LAST_S: Final = 300.0
+_SCAN_MAX_AGE_S: Final = 3600.0
+_STALLS_MAX_AGE_S: Final = 300.0
 
 
 class AppWatcher:
-    """Remembers only the processes that it last saw."""
+    """Reads the application's state.  Between reports, it remembers only when it last saw each worker's process."""
 
     def __init__(self, root: Path = Path("/")) -> None:
         self._root = root
         self._seen_s: dict[str, float] = {}
         self.web_process: int | None = None
-        """The web server's oldest process at the last look."""
+        """The web server's oldest process at the last report."""
 
     def read_report(self) -> AppReport | None:
-        """Look once.  Returns None on a machine without an application."""
+        """Return the current state, or None on a machine without an application."""
         try:
             return self._build_report() if path_exists(self._resolve_path(app_paths.DIRECTORY)) else None
         except OSError as failure:
@@ -64,47 +66,49 @@ class AppWatcher:
         release = current.readlink().name if current.is_symlink() else ""
         if not release:
             self._seen_s.clear()
-        oldest, now_s, found = self._find_oldest_processes(), self.read_uptime_s(), []
-        running = {name for name, (_, state) in oldest.items() if state != b"T"}
+        oldest = self._find_oldest_processes()
+        now_s = self.read_uptime_s()
+        running = {name for name, (_, state) in oldest.items() if state != _SUSPENDED}
         self.web_process = oldest[_WEB][0] if _WEB in oldest else None
         is_held = path_exists(self._resolve_path(app_paths.BOOT_HOLD))
         stalls = self._read_stalls(now_s)
+        workers = []
         for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
             name = unit.stem.removeprefix("flightmode-worker-")
             if name in running or name not in self._seen_s:
                 self._seen_s[name] = now_s
-            room = self._resolve_path(f"/run/{app_report.RUNTIME}/{unit.stem}")
-            runs_once = f"\nExecStart={app_report.SCRIPT} once " in unit.read_text(errors="replace")
+            runtime_dir = self._resolve_path(f"/run/{app_report.RUNTIME}/{unit.stem}")
+            is_singleton = f"\nExecStart={app_report.SCRIPT} once " in unit.read_text(errors="replace")
             facts = WorkerFacts(
                 name,
                 has_process=name in running,
                 seen_s=self._seen_s[name],
-                exits=parse_exits(_read_untrusted(room / app_report.EXITS)),
-                runs_once=runs_once,
-                has_begun=not is_held and (not runs_once or os.path.lexists(room / app_report.RUNNING)),
-                is_paused=os.path.lexists(f"{room}{app_report.PAUSED}"),
+                exits=parse_exits(_read_untrusted(runtime_dir / app_report.EXITS)),
+                is_singleton=is_singleton,
+                has_begun=not is_held and (not is_singleton or os.path.lexists(runtime_dir / app_report.RUNNING)),
+                is_paused=os.path.lexists(f"{runtime_dir}{app_report.PAUSED}"),
             )
             stall, queue = stalls.get(name, ("", ""))
-            found.append(replace(assess_worker(facts, now_s), stall=stall, stalled_queue=queue))
+            workers.append(replace(assess_worker(facts, now_s), stall=stall, stalled_queue=queue))
         restarted_s = self.read_web_restart_s()
-        is_recent = restarted_s is not None and now_s - restarted_s < TOLD_S
-        return AppReport(
-            release, tuple(found), self._read_file_scan(now_s), was_web_restarted=is_recent, is_held=is_held
-        )
+        was_web_restarted = restarted_s is not None and now_s - restarted_s < RESTART_REPORTED_S
+        files = self._read_file_scan(now_s)
+        return AppReport(release, tuple(workers), files, was_web_restarted=was_web_restarted, is_held=is_held)
 
     def _find_oldest_processes(self) -> dict[str, tuple[int, bytes]]:
         """Return the pid and the state of the oldest process of each worker, and of the web server."""
         proc = self._resolve_path("/proc")
-        # With the mount option hidepid this fails.  Every worker would seem to be stopped.
+        # This raises if /proc is mounted with hidepid, where every worker would seem to be stopped.
         (proc / "1/cgroup").read_bytes()
-        found: dict[str, list[tuple[int, int, bytes]]] = {}
-        for each in proc.glob("[0-9]*"):
+        by_unit: dict[str, list[tuple[int, int, bytes]]] = {}
+        for directory in proc.glob("[0-9]*"):
             with suppress(FileNotFoundError, ProcessLookupError):
-                if unit := _UNIT.search((each / "cgroup").read_text(errors="replace")):
-                    fields = (each / "stat").read_bytes().rpartition(b")")[2].split()
-                    state, began = fields[0], int(fields[19])
-                    found.setdefault(unit[1] or _WEB, []).append((began, int(each.name), state))
-        return {name: min(processes)[1:] for name, processes in found.items()}
+                if unit := _UNIT.search((directory / "cgroup").read_text(errors="replace")):
+                    fields = (directory / "stat").read_bytes().rpartition(b")")[2].split()
+                    state = fields[0]
+                    start_ticks = int(fields[19])
+                    by_unit.setdefault(unit[1] or _WEB, []).append((start_ticks, int(directory.name), state))
+        return {name: min(processes)[1:] for name, processes in by_unit.items()}
 
     def _read_stalls(self, now_s: float) -> dict[str, tuple[str, str]]:
         """Return the `StallState` and the queue of each worker that has left tasks waiting."""
@@ -115,7 +119,7 @@ class AppWatcher:
                 name: (StallState(state).value, str(queue).encode(errors="replace").decode()[:100])
                 for name, (state, queue) in report["workers"].items()
             }
-            return stalls if now_s - report["at_s"] < _STALLS_LAST_S else {}
+            return stalls if now_s - report["at_s"] < _STALLS_MAX_AGE_S else {}
         except OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
             return {}
 
@@ -123,14 +127,14 @@ class AppWatcher:
         try:
             text = _read_untrusted(self._resolve_path(f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"))
             scan = json.loads(text)
-            found = LocalFiles(
+            files = LocalFiles(
                 min(abs(int(scan["count"])), 10**9),
                 min(abs(int(scan["size_bytes"])), 10**13),
                 str(scan["example"]).encode(errors="replace").decode()[:200],
                 bool(scan["has_sqlite"]),
                 bool(scan["is_partial"]),
             )
-            return found if now_s - scan["at_s"] < _SCAN_LASTS_S else None
+            return files if now_s - scan["at_s"] < _SCAN_MAX_AGE_S else None
         except OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return None
 
@@ -138,12 +142,12 @@ class AppWatcher:
 def _read_untrusted(path: Path) -> str:
     """Read a file that the application can replace.  Follows no link, and waits for no pipe."""
     try:
-        number = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     except FileNotFoundError:
         return ""
     try:
-        if not stat.S_ISREG(os.fstat(number).st_mode):
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise OSError(f"{path} is not a regular file")
-        return os.read(number, _MOST_BYTES).decode(errors="replace")
+        return os.read(descriptor, _MOST_BYTES).decode(errors="replace")
     finally:
-        os.close(number)
+        os.close(descriptor)

@@ -1,6 +1,10 @@
-"""Asks the cache which tasks wait for each of this machine's workers, and what the workers have taken.
+"""Asks the cache which tasks wait for each of this machine's workers, and judges whether each worker is idle.
 
-It only reads.  The keys are those of kombu's Redis transport, of RQ, and of Dramatiq's Redis broker.
+RQ stores its workers' states.  Celery counts as idle if all its prefork processes wait for a task, the user's code has
+no pipe open in them (`worker_processes.py`), and no rate limit delays its tasks.  Dramatiq and Celery's other pools are
+never known to be idle, so they are reported but not restarted.
+
+The survey only reads.  The keys are those of kombu's Redis transport, of RQ, and of Dramatiq's Redis broker.
 """
 
 import hashlib
@@ -34,21 +38,23 @@ for _, tag in ipairs(redis.call('ZREVRANGEBYSCORE', 'unacked_index', '+inf', ARG
 end
 return queues
 """
-"""Lists the queue of each task that Celery has taken since a time, and not acknowledged.  Omits those for later."""
+"""Lists the queue of each task that Celery has taken since a time, and not acknowledged.  Omits those with an ETA."""
 
 
 @dataclass
 class _Evidence:
-    """What the databases say about one worker."""
+    """What the cache's databases say about one worker."""
 
     heads: list[str] = field(default_factory=list)
+    """As in `WorkerLook.heads`."""
     held_tasks: int = 0
+    """How many tasks of its queues have been taken, and not yet acknowledged."""
     rq_states: dict[int, str] = field(default_factory=dict)
     """By pid."""
 
 
 def survey_workers(connection: BlockingCacheConnection, programs: Sequence[WorkerProgram]) -> dict[str, WorkerLook]:
-    """Return a look at each worker, or none while the cache is unfit for work.  Raises OSError."""
+    """Return what is seen of each worker, or nothing if the cache is a replica or full.  Raises OSError."""
     info = dict(line.split(":", 1) for line in connection.send_command("INFO").splitlines() if ":" in line)
     used_bytes = int(info["used_memory"]) - int(info["mem_not_counted_for_evict"])
     if info["role"] != "master" or 0 < cache.FULL_ABOVE * int(info["maxmemory"]) < used_bytes:

@@ -1,11 +1,14 @@
 """Restarts or pauses this machine's workers, and lets their running tasks finish.
 
-This file is sent to the machine, and Debian's Python runs it as root.  So it imports only the standard library.
+`steps.py` sends this file to the machine, where the system's Python runs `main` as root.  So it imports only the
+standard library.
 
 A worker gets one SIGTERM, after which Celery and RQ take no new task.  Just before that, its processes move to a
-scope of their own, so that its unit can start again while they finish.  Some workers finish *in place* instead, and
-systemd starts them again when they have exited: one that runs once, which needs its unit's guard of the lease, one
-that has too many scopes already, and one whose successor would not fit into the memory.
+scope (a systemd unit for processes that exist already), so that its own unit can start again while they finish.
+Some workers finish *in place* instead, and systemd starts them again when they have exited:
+  - a singleton, because only its unit stops it when its lease ends,
+  - a worker that has `MOST_SCOPES` already,
+  - a worker whose successor would not fit into the memory.
 """
 
 import json
@@ -22,9 +25,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 MOST_SCOPES = 2
-"""Of one worker.  Each needs as much memory as the worker."""
+"""The limit for one worker.  Each scope needs as much memory as the worker."""
 _EXIT_S = 5.0
-"""An idle worker has exited by then, and so has freed its ports for its successor."""
+"""An idle worker exits within this time, and so frees its ports for its successor."""
 _POLL_S = 0.1
 _MOVE_ATTEMPTS = 5
 _INTENDED = "intended"
@@ -39,13 +42,13 @@ _SHELL = re.compile(r"(?:\S*/)?(?:a|ba|da)?sh\s")
 _HUEY = re.compile(r"\S*python\S*\s.*\b(?:huey_consumer|run_huey)\b")
 _HUEY_FINISHES_ON_SIGTERM = re.compile(r"\s(?:-g ?|--graceful-signal[ =])TERM\b")
 _LEAVE_PROCESSES = "[Service]\nRestart=no\nKillMode=none\nExecStop=\nExecStopPost=\n"
-"""After an `ExecStopPost=`, systemd would wait for the main process even so."""
+"""A drop-in with which a unit stops without its processes.  With an `ExecStopPost=`, systemd would wait for them."""
 _MANAGER = ("org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager")
 
 
 @dataclass(frozen=True)
 class WorkerSettings:
-    """The names and limits that `provision/worker_commands.py` fills in."""
+    """The names and limits that `steps.py` fills in."""
 
     runtime_dir: str
     temporary_dir: str
@@ -54,9 +57,11 @@ class WorkerSettings:
     paused_suffix: str
     rebooting_suffix: str
     finish_s: int
+    """How long a worker may take to finish its tasks, before it is killed."""
     stop_s: int
-    """How long the stop of a scope waits, as in a shutdown."""
+    """How long systemd waits for a scope's processes when it stops the scope, as in a shutdown."""
     needed_units: list[str]
+    """The units that a shutdown stops only after the scopes."""
 
 
 @dataclass(frozen=True)
@@ -68,18 +73,26 @@ class RunningWorker:
     scope: str
     """The name of its scope, if it gets one."""
     invocation: str
-    runs_once: bool
+    """systemd's id of this start."""
+    is_singleton: bool
 
     @property
     def timer(self) -> str:
-        """It exists while the worker finishes in place."""
+        """The name of the timer that limits its time, if it finishes in place."""
         return f"{self.scope.removesuffix('.scope')}-limit"
 
 
+def main() -> None:
+    """The arguments are the `WorkerSettings` as JSON, the action, and the workers' units."""
+    settings, action, *units = sys.argv[1:]
+    actions = {"restart": restart_workers, "pause": pause_workers, "finish": finish_before_reboot}
+    actions[action](WorkerSettings(**json.loads(settings)), units)
+
+
 def restart_workers(settings: WorkerSettings, units: list[str]) -> list[RunningWorker]:
-    """Start the units anew, without waiting for their tasks.  Returns the workers that still finish in place."""
+    """Start the units again, without waiting for their tasks.  Returns the workers that still finish in place."""
     workers = [worker for unit in units if (worker := _find_running_worker(settings, unit))]
-    # A second SIGTERM would make RQ kill its job.
+    # A worker with a timer was signalled by an earlier call, and a second SIGTERM would make RQ kill its job.
     stopping = [worker for worker in workers if not _succeeds("systemctl", "is-active", f"{worker.timer}.timer")]
     movable = _choose_movable(stopping)
     moved = []
@@ -95,44 +108,56 @@ def restart_workers(settings: WorkerSettings, units: list[str]) -> list[RunningW
         if worker in stopping:
             _limit_time_in_place(settings, worker)
     if units:
-        # The health check says more about a unit that does not start.
+        # A failure is ignored here, because the health check reports it with the unit's log.
         _succeeds("systemctl", "reset-failed", *units)
         _succeeds("systemctl", "start", *units)
     return in_place
 
 
 def pause_workers(settings: WorkerSettings, units: list[str]) -> None:
-    """Let the workers take no task until their marks are removed.  A scheduler that runs once continues."""
-    paused = [unit for unit in units if not _runs_once(unit) or _takes_tasks(unit)]
+    """Keep the workers from taking tasks until their pause markers are removed (`RESUME_WORKERS` in `steps.py`).
+
+    A singleton that takes no tasks, such as a scheduler, runs on.
+    """
+    paused = [unit for unit in units if not _is_singleton(unit) or _takes_tasks(unit)]
     for unit in paused:
-        _touch_mark(settings, unit, settings.paused_suffix)
-    restart_workers(settings, [unit for unit in paused if _find_running_worker(settings, unit)])
+        _touch_marker(settings, unit, settings.paused_suffix)
+    _restart_into_wait(settings, paused)
 
 
 def finish_before_reboot(settings: WorkerSettings, units: list[str]) -> None:
-    """Pause the workers, and wait for all tasks, at most for `finish_s`.
+    """Pause the workers, and wait at most `finish_s` for all their tasks.
 
-    Those that run once are last, because no other machine does their work meanwhile.  The reboot may never
-    come, so a mark counts only for some minutes after it was last touched (`provision/run_in_release.sh`).
+    The singletons are paused last, because no other machine does their work meanwhile.  The reboot may never come, so
+    its markers count for only five minutes after they were last touched.
     """
     deadline_s = time.monotonic() + settings.finish_s
     marked: list[str] = []
 
-    def touch_marks() -> None:
+    def touch_markers() -> None:
         for unit in marked:
-            _touch_mark(settings, unit, settings.rebooting_suffix)
+            _touch_marker(settings, unit, settings.rebooting_suffix)
 
-    for runs_once in (False, True):
-        group = [unit for unit in units if _runs_once(unit) == runs_once]
+    for is_singleton in (False, True):
+        group = [unit for unit in units if _is_singleton(unit) == is_singleton]
         marked += group
-        touch_marks()
-        in_place = restart_workers(settings, [unit for unit in group if _find_running_worker(settings, unit)])
+        touch_markers()
+        in_place = _restart_into_wait(settings, group)
         while _has_scopes(settings) or any(map(_is_main_process, in_place)):
             if time.monotonic() >= deadline_s:
                 print(f"a task still runs after {settings.finish_s} s, and the reboot will end it")
                 break
             time.sleep(1.0)
-            touch_marks()
+            touch_markers()
+
+
+def _restart_into_wait(settings: WorkerSettings, marked_units: list[str]) -> list[RunningWorker]:
+    """Make the units' markers take effect.  A stopped unit stays stopped.
+
+    A running worker knows nothing of markers.  But its successor starts through `machines/provision/run_in_release.sh`,
+    which waits before the worker's command for as long as a marker exists.
+    """
+    return restart_workers(settings, [unit for unit in marked_units if _find_running_worker(settings, unit)])
 
 
 def ask_to_finish(pid: int) -> None:
@@ -149,7 +174,7 @@ def _choose_movable(workers: list[RunningWorker]) -> list[RunningWorker]:
     movable = []
     promised_bytes = 0
     for worker in workers:
-        if worker.runs_once or _count_scopes(worker) >= MOST_SCOPES:
+        if worker.is_singleton or _count_scopes(worker) >= MOST_SCOPES:
             continue
         used_bytes, free_bytes = measure_memory(_read_property(worker.unit, "ControlGroup"))
         # A shell exits at once, and systemd would then stop all that is left in the unit.
@@ -183,20 +208,22 @@ def _read_number(path: Path, name: str) -> int:
 
 
 def _find_running_worker(settings: WorkerSettings, unit: str) -> RunningWorker | None:
-    shown = _run("systemctl", "show", "--property=MainPID,InvocationID", unit)
-    state = dict(line.split("=", 1) for line in shown.splitlines())
+    output = _run("systemctl", "show", "--property=MainPID,InvocationID", unit)
+    state = dict(line.split("=", 1) for line in output.splitlines())
     if state["MainPID"] == "0":
         return None
     name = unit.removeprefix(_WORKER_PREFIX).removesuffix(".service")
     scope = f"{settings.scope_prefix}{name}.{state['InvocationID'][:12]}.scope"
-    return RunningWorker(unit, int(state["MainPID"]), scope, state["InvocationID"], _runs_once(unit))
+    return RunningWorker(unit, int(state["MainPID"]), scope, state["InvocationID"], _is_singleton(unit))
 
 
-def _runs_once(unit: str) -> bool:
+def _is_singleton(unit: str) -> bool:
+    """Only a singleton's unit has this setting, for the guard of its lease (`machines/provision/units.py`)."""
     return _read_property(unit, "NotifyAccess") == "all"
 
 
 def _is_main_process(worker: RunningWorker) -> bool:
+    """Whether systemd still counts this process as its unit's, so that no successor can start."""
     return _read_property(worker.unit, "MainPID") == str(worker.pid)
 
 
@@ -233,27 +260,28 @@ def _has_scopes(settings: WorkerSettings) -> bool:
     return any(unit.startswith(settings.scope_prefix) for unit in _list_processes())
 
 
-def _touch_mark(settings: WorkerSettings, unit: str, suffix: str) -> None:
-    mark = Path(settings.runtime_dir, unit.removesuffix(".service") + suffix)
-    mark.parent.mkdir(mode=0o755, exist_ok=True)
-    mark.touch()
+def _touch_marker(settings: WorkerSettings, unit: str, suffix: str) -> None:
+    marker = Path(settings.runtime_dir, unit.removesuffix(".service") + suffix)
+    marker.parent.mkdir(mode=0o755, exist_ok=True)
+    marker.touch()
 
 
 def _find_exit_file(settings: WorkerSettings, worker: RunningWorker, name: str) -> Path:
-    """Return a file of `provision/worker_exit_lease.sh`."""
+    """Return the path of one of the files with which `provision/worker_exit_lease.sh` records exits."""
     return Path(settings.runtime_dir, worker.unit.removesuffix(".service"), name)
 
 
 def _mark_exit_as_intended(settings: WorkerSettings, worker: RunningWorker) -> None:
-    """The directory is the application's, so no link is followed."""
+    """Keep the next exit from counting as a crash.  The application owns the directory, so no link is followed."""
     path = _find_exit_file(settings, worker, _INTENDED)
     with suppress(FileExistsError, FileNotFoundError):
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644))
 
 
 def _move_to_scope(settings: WorkerSettings, worker: RunningWorker) -> bool:
-    """Return whether the worker's processes have left its unit.  systemd refuses a list with one that has just exited.
+    """Move the worker's processes out of its unit, and return whether that worked.
 
+    systemd refuses the list if one of them has just exited, so this retries.
     Source: org.freedesktop.systemd1(5), StartTransientUnit.
     """
     for _ in range(_MOVE_ATTEMPTS):
@@ -263,9 +291,11 @@ def _move_to_scope(settings: WorkerSettings, worker: RunningWorker) -> bool:
             ("Description", "s", "Flightmode: a replaced worker, which finishes its tasks"),
             ("Slice", "s", settings.slice),
             ("After", "as", str(len(settings.needed_units)), *settings.needed_units),
+            # Together, these two limits are `finish_s`.
             ("RuntimeMaxUSec", "t", str((settings.finish_s - settings.stop_s) * 10**6)),
             ("TimeoutStopUSec", "t", str(settings.stop_s * 10**6)),
-            # SIGTERM would go to all processes, and end the tasks.
+            # When systemd stops a scope, it sends this signal to all its processes, and SIGKILL after the timeout.
+            # SIGTERM would end the tasks at once.  SIGCONT does nothing, so the stop only waits for them.
             ("KillSignal", "i", str(signal.SIGCONT.value)),
             ("CollectMode", "s", "inactive-or-failed"),
         )
@@ -281,13 +311,13 @@ def _move_to_scope(settings: WorkerSettings, worker: RunningWorker) -> bool:
 def _keep_temporary_files(settings: WorkerSettings, worker: RunningWorker) -> None:
     """Rename the directories behind the worker's /tmp and /var/tmp, which its unit would delete when it stops."""
     kept = []
-    own = Path(settings.temporary_dir, worker.unit.removesuffix(".service"))
-    if own.is_dir():
-        kept.append(own.rename(own.with_name(worker.scope)))
+    on_disk = Path(settings.temporary_dir, worker.unit.removesuffix(".service"))
+    if on_disk.is_dir():
+        kept.append(on_disk.rename(on_disk.with_name(worker.scope)))
     for base in ("/tmp", "/var/tmp"):
         for private in Path(base).glob(f"systemd-private-*-{worker.unit}-*"):
             status = private.lstat()
-            # Anybody can make such a name.
+            # Any user can create such a name, so check the owner.
             if stat.S_ISDIR(status.st_mode) and status.st_uid == 0 and (private / "tmp").is_dir():
                 # systemd deletes a directory with this prefix at the next boot.
                 holder = private.with_name(private.name.replace(worker.unit, worker.scope))
@@ -295,13 +325,13 @@ def _keep_temporary_files(settings: WorkerSettings, worker: RunningWorker) -> No
                 (private / "tmp").rename(holder / "tmp")
                 (private / "tmp").mkdir()
                 kept.append(holder)
-    settings_of_cleaner = (
+    cleaner_properties = (
         f"BindsTo={worker.scope}",
         f"Before={worker.scope}",
         "RemainAfterExit=yes",
         f"ExecStop=/bin/rm -rf --one-file-system {' '.join(map(str, kept))}",
     )
-    options = [f"--property={setting}" for setting in settings_of_cleaner]
+    options = [f"--property={setting}" for setting in cleaner_properties]
     name = f"{worker.scope.removesuffix('.scope')}-files.service"
     if not _succeeds("systemd-run", "--collect", f"--unit={name}", *options, "/bin/true"):
         # The scope has ended already.
@@ -309,7 +339,7 @@ def _keep_temporary_files(settings: WorkerSettings, worker: RunningWorker) -> No
 
 
 def _wait_for_exits(workers: list[RunningWorker], moved: list[RunningWorker]) -> None:
-    """Wait a moment.  A shell exits without passing SIGTERM on, so the programs that it leaves get their own."""
+    """Wait for idle workers to exit.  A shell exits without forwarding SIGTERM, so its orphans are signalled here."""
     signalled = {worker.pid for worker in workers}
     deadline_s = time.monotonic() + _EXIT_S
     while time.monotonic() < deadline_s:
@@ -327,7 +357,7 @@ def _wait_for_exits(workers: list[RunningWorker], moved: list[RunningWorker]) ->
 
 
 def _stop_units_only(settings: WorkerSettings, workers: list[RunningWorker]) -> None:
-    """Stop the units, but not their main processes, which systemd knows in any cgroup."""
+    """Stop the units of moved workers, but not their main processes, which systemd would find in any cgroup."""
     if not workers:
         return
     drop_ins = [Path(f"/run/systemd/system/{worker.unit}.d/zz-leave-processes.conf") for worker in workers]
@@ -349,6 +379,7 @@ def _stop_units_only(settings: WorkerSettings, workers: list[RunningWorker]) -> 
 
 
 def _limit_time_in_place(settings: WorkerSettings, worker: RunningWorker) -> None:
+    """Start a timer that kills the worker after `finish_s`, unless its unit has started again by then."""
     is_same_start = f"systemctl show --property=InvocationID {worker.unit} | grep -q {worker.invocation}"
     command = f"! {is_same_start} || systemctl kill --signal=KILL {worker.unit}"
     timer = (f"--unit={worker.timer}.service", f"--on-active={settings.finish_s}")
@@ -368,13 +399,6 @@ def _run(*command: str) -> str:
 
 def _succeeds(*command: str) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
-
-
-def main() -> None:
-    """The arguments are the `WorkerSettings` as JSON, the action, and the workers' units."""
-    settings, action, *units = sys.argv[1:]
-    actions = {"restart": restart_workers, "pause": pause_workers, "finish": finish_before_reboot}
-    actions[action](WorkerSettings(**json.loads(settings)), units)
 
 
 if __name__ == "__main__":

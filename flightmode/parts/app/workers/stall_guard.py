@@ -1,7 +1,10 @@
-"""Looks once at this machine's workers, and ends those that have stalled, so that systemd starts them again.
+"""Checks this machine's workers once, and signals those that have stalled, so that systemd starts them again.
 
-A timer runs it as the application's user, in the application's sandbox.  That user has the cache's password and
-may signal its own processes, so nobody gets a new right.  The proxy reads the report, and does not trust it.
+`worker_processes.py` and `queue_survey.py` collect the evidence, and `rules/stalls.py` decides.
+
+A timer runs `daemon/stall_guard.py` every minute, as the application's user and in its sandbox.  That user has the
+cache's password and may signal its own processes, so no new privilege is needed.  The proxy reads the report, and does
+not trust it.
 """
 
 import json
@@ -27,7 +30,7 @@ _SIGNALS: Final = {Remedy.TERMINATE: signal.SIGTERM, Remedy.KILL: signal.SIGKILL
 
 
 def guard_workers(cache_url: str, pids: Mapping[str, Collection[int]], directory: Path, now_s: float) -> list[str]:
-    """Look, decide and act.  `now_s` is the uptime.  Returns lines for the log.  Raises OSError."""
+    """Check each worker, and apply the remedy.  `now_s` is the uptime.  Returns lines for the log.  Raises OSError."""
     programs = {program.name: program for program in find_worker_programs(pids)}
     log = []
     try:
@@ -39,11 +42,11 @@ def guard_workers(cache_url: str, pids: Mapping[str, Collection[int]], directory
     for name in sorted({*programs, *(path.stem for path in directory.glob("*.history"))}):
         path = directory / f"{name}.history"
         history, remedy = decide_remedy(_read_history(path), looks.get(name), now_s)
-        # Written before the signal, so that a crash can't defeat the limit.
+        # Written before the signal, so that a crash here can't bypass the limit on restarts.
         write_public(path, codec.dump(history).decode())
         if stall := describe_stall(history, now_s):
             stalls[name] = stall
-        # The look at the cache may have taken seconds, in which a task may have begun.
+        # The survey may have taken seconds, in which a task may have begun.
         if remedy is Remedy.KILL and find_worker_programs({name: pids[name]}) != [programs[name]]:
             continue
         if remedy is not Remedy.NONE:

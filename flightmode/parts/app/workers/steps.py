@@ -1,4 +1,7 @@
-"""Shell commands that restart, pause and resume production's workers without killing a task.  Pure."""
+"""The steps and shell commands that restart, pause and resume production's workers without killing a task.  Pure.
+
+All but `RESUME_WORKERS` and `LIST_STILL_FINISHING` run `replace_workers.main` on the machine, as root.
+"""
 
 import json
 from dataclasses import asdict, dataclass
@@ -11,7 +14,6 @@ from flightmode.parts.app.machines.provision.units import WORKER_STOP_S, WORKERS
 from flightmode.parts.app.machines.steps import LockedStep
 from flightmode.parts.app.machines.unit_scripts import LIST_WORKERS, STILL_FINISHING, WORKERS_RUNTIME_DIR
 from flightmode.parts.app.workers import replace_workers
-from flightmode.parts.app.workers import steps as worker_commands
 from flightmode.remote.system_python import module_source_argv
 
 _SETTINGS: Final = replace_workers.WorkerSettings(
@@ -28,47 +30,54 @@ _SETTINGS: Final = replace_workers.WorkerSettings(
 
 
 def _render_call(action: str) -> str:
+    """Return `python3 -I -c SOURCE SETTINGS ACTION`, where SOURCE is all of replace_workers.py.  Append the units."""
     return join([*module_source_argv(replace_workers), json.dumps(asdict(_SETTINGS)), action])
 
 
 def _render_call_for_all(action: str) -> str:
-    """A worker that flightmode.toml does not name counts too, or it would keep its old code."""
+    """Include a worker that flightmode.toml no longer names, or it would keep running its old code."""
     return f'units=$({LIST_WORKERS})\n[ -z "$units" ] || {_render_call(action)} $units'
 
 
-def restart_worker(unit: str) -> str:
-    """Return a command that restarts one worker."""
-    return f"{_render_call('restart')} {unit}"
-
-
-def retire_worker(unit: str, remove: str) -> str:
-    """Return a command that lets a worker finish its tasks beside its unit, and then runs `remove`.
-
-    `unit` is a word for the shell.
-    """
-    mark = f'{WORKERS_RUNTIME_DIR}/"$(basename {unit} .service)"{app_report.PAUSED}'
-    return f"{_render_call('pause')} {unit}; {remove}; rm -f {mark}"
-
-
-RESTART_WORKERS: Final = _render_call_for_all("restart")
 PAUSE_WORKERS: Final = _render_call_for_all("pause")
+"""Runs `replace_workers.pause_workers`."""
+RESTART_WORKERS: Final = _render_call_for_all("restart")
+"""Runs `replace_workers.restart_workers`.  The step `Switch` (`deploy/steps.py`) has it after the link changes."""
 RESUME_WORKERS: Final = f"rm -f {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}"
-FINISH_TASKS: Final = _render_call_for_all("finish")
-"""Waits until no worker has a task.  The workers stay paused for the reboot."""
-
+"""Removes the pause markers, for which `run_in_release.sh` waits.  `Switch` has it too, unless `keeps_paused`."""
 LIST_STILL_FINISHING: Final = f"""for each in {WORKERS_RUNTIME_DIR}/*/intended; do
     [ ! -e "$each" ] || echo "{STILL_FINISHING}$(basename "$(dirname "$each")")"
 done"""
-"""Prints a line for each worker that was asked to exit, and still occupies its unit."""
+"""Prints a line for each worker that was asked to exit, and still occupies its unit.  `Switch` ends with it."""
+FINISH_TASKS: Final = _render_call_for_all("finish")
+"""Runs `replace_workers.finish_before_reboot`."""
 
 
 @dataclass(frozen=True, slots=True)
 class PauseWorkers(LockedStep):
+    """Let the workers finish their running tasks, and take no new ones.  It does not wait for the tasks."""
+
     def render_change(self, config: Config) -> str:
-        return worker_commands.PAUSE_WORKERS
+        return PAUSE_WORKERS
 
 
 @dataclass(frozen=True, slots=True)
 class ResumeWorkers(LockedStep):
+    """Let paused workers start, with the release that is current by then."""
+
     def render_change(self, config: Config) -> str:
-        return worker_commands.RESUME_WORKERS
+        return RESUME_WORKERS
+
+
+def restart_worker(unit: str) -> str:
+    """Return a command that restarts one worker, and lets its running tasks finish."""
+    return f"{_render_call('restart')} {unit}"
+
+
+def retire_worker(unit: str, remove: str) -> str:
+    """Return a command that pauses a worker, so that its tasks finish in a scope, and then runs the command `remove`.
+
+    `unit` is a word for the shell.
+    """
+    marker = f'{WORKERS_RUNTIME_DIR}/"$(basename {unit} .service)"{app_report.PAUSED}'
+    return f"{_render_call('pause')} {unit}; {remove}; rm -f {marker}"

@@ -1,6 +1,7 @@
-"""Probes this machine's web server, and asks systemd for its restart when it hangs.
+"""Probes this machine's web server from the proxy's process, and has it restarted when it hangs.
 
-The request is a file, for which a unit waits.  So the proxy needs no right over any other unit.
+`rules/hung_web_server.py` decides.  The request for a restart is a file, which a path unit of systemd watches.  So the
+proxy needs no privilege over any other unit.
 """
 
 import asyncio
@@ -21,11 +22,11 @@ _log = structlog.get_logger("proxy.web")
 
 _EVERY_S: Final = 10.0
 _ANSWER_S: Final = 30.0
-"""A server with a long queue is slow, and a restart would make that worse."""
+"""Generous, because a server with a long queue is slow, and a restart would make that worse."""
 
 
 async def is_page_answered(port: int, host: str, path: str, within_s: float = _ANSWER_S) -> bool:
-    """Whether the local server begins any answer.  Raises OSError if this process can't ask."""
+    """Whether the local server begins any answer.  Raises OSError if this process can't send the request."""
     headers = f"Host: {host}\r\nX-Forwarded-Proto: https\r\nUser-Agent: Flightmode-probe\r\nConnection: close"
     is_answered = False
     try:
@@ -45,14 +46,16 @@ class WebServerGuard:
     """The guard of one machine."""
 
     def __init__(self, get_config: Callable[[], Config], watcher: AppWatcher) -> None:
-        self._get_config, self._watcher = get_config, watcher
+        self._get_config = get_config
+        self._watcher = watcher
         self._follower = AppSettingsFollower(get_config())
         self._silence: WebSilence | None = None
-        self._database_looks: set[bool] = set()
+        self._database_health: set[bool] = set()
+        """The results of `observe_database` since the last probe."""
 
     def observe_database(self, *, is_healthy: bool) -> None:
-        """Note one look at the database.  Without any, its health is unknown."""
-        self._database_looks.add(is_healthy)
+        """Record one check of the database.  Without any, it does not count as healthy."""
+        self._database_health.add(is_healthy)
 
     async def run(self) -> None:
         """Probe until cancelled."""
@@ -62,17 +65,20 @@ class WebServerGuard:
 
     async def probe_and_restart(self) -> None:
         """Probe once, and ask for a restart if that is due.  Raises OSError."""
-        config, watcher = self._get_config(), self._watcher
+        config = self._get_config()
+        watcher = self._watcher
         process = watcher.web_process
         if process is None or not config.app.command:
             self._silence = None
             return
-        began_s, site = watcher.read_uptime_s(), site_of(config)
+        began_s = watcher.read_uptime_s()
+        site = site_of(config)
         host = site.host if site else "localhost"
         path = mark_as_probe(config.app.check_path) if config.app.check_path else health_check_path(config)
         is_answered = await is_page_answered(config.entry.port, host, path)
-        looks, self._database_looks = self._database_looks, set()
-        probe = WebProbe(began_s, process if process == watcher.web_process else None, is_answered, looks == {True})
+        is_database_healthy = self._database_health == {True}
+        self._database_health = set()
+        probe = WebProbe(began_s, process if process == watcher.web_process else None, is_answered, is_database_healthy)
         self._silence = extend_silence(self._silence, probe)
         if self._silence is None:
             return

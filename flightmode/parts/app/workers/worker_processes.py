@@ -19,7 +19,7 @@ _SHELLS: Final = frozenset(("sh", "ash", "dash", "bash"))
 _INITS: Final = frozenset(("tini", "tini-static", "dumb-init", "catatonit"))
 """The ENTRYPOINT of many images."""
 _IMAGE_HELPERS: Final = frozenset(("cat", "entrypoint-wait"))
-"""What `enter_image.py` starts beside a worker."""
+"""What `machines/enter_image.py` starts beside a worker."""
 _WRAPPERS: Final = frozenset((*_SHELLS, *_INITS, *_IMAGE_HELPERS, "uv", "tee", "sleep", "worker", "systemd-notify"))
 """Programs around a worker that do no work of their own.  The last three guard a lease."""
 _LIBRARIES: Final = {

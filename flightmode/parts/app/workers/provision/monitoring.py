@@ -1,4 +1,10 @@
-"""Adds what watches the application's web server, workers and files to its machines.  Pure."""
+"""Renders the files that watch the application on its machines.  Pure.
+
+- The workers' script, which records each exit and enforces a singleton's lease, and the drop-in that calls it.
+- The timer of the stall guard.
+- The path unit that restarts a hung web server when the proxy asks for that.
+- The timer that scans the application's home for files that only this machine has.
+"""
 
 import inspect
 from dataclasses import replace
@@ -8,7 +14,6 @@ from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.machine import home_scan
 from flightmode.model.app import app_paths, app_report, cache
-from flightmode.model.app.app_report import EXITS, LEASES, RUNNING, RUNTIME, SCRIPT
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.provision.units import STOP_LINE, render_sandbox
 from flightmode.parts.app.workers.rules.lease import WorkerLeaseHolder
@@ -24,28 +29,123 @@ from flightmode.provision.desired.desired_state import (
 )
 from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
 
-SCAN_TIMER: Final = "flightmode-files.timer"
-_SCAN_UNIT: Final = "flightmode-files.service"
-_SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
 _DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
 """systemd applies these to every unit whose name begins with `flightmode-worker-`."""
+_STALL_TIMER: Final = "flightmode-stall-guard.timer"
+_STALL_UNIT: Final = "flightmode-stall-guard.service"
+_RESTART_TRIGGER: Final = "flightmode-web-restart.path"
+_RESTART_UNIT: Final = "flightmode-web-restart.service"
+_SCAN_TIMER: Final = "flightmode-files.timer"
+_SCAN_UNIT: Final = "flightmode-files.service"
+_SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
 
-_TIMER: Final = """[Unit]
-Description=Flightmode: looks for files that only this machine has, every ten minutes
+REMOVAL: Final = f"""set -e
+[ ! -e {UNITS}/{_RESTART_TRIGGER} ] || systemctl disable --quiet --now {_RESTART_TRIGGER}
+rm -f {UNITS}/{_RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
+[ ! -e {UNITS}/{_STALL_TIMER} ] || systemctl disable --quiet --now {_STALL_TIMER}
+rm -rf {UNITS}/{_STALL_TIMER} {UNITS}/{_STALL_UNIT} /run/{app_report.STALL_RUNTIME}
+[ ! -e {UNITS}/{_SCAN_TIMER} ] || systemctl disable --quiet --now {_SCAN_TIMER}
+rm -rf {UNITS}/{_SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
+rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
+"""
+"""A command that removes all of it, after the workers have stopped."""
+
+
+def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
+    """Add these files and units to the desired state of one of the application's machines."""
+    if host.name not in app_machines(config):
+        return host
+    root_owned = Ownership(0o755, "root:root")
+    proxy_owned = Ownership(0o755, f"{host.proxy_user}:{host.proxy_user}")
+    triggers = {_SCAN_TIMER: _SCAN_TIMER_TEXT, _RESTART_TRIGGER: _RESTART_TRIGGER_TEXT, _STALL_TIMER: _STALL_TIMER_TEXT}
+    files = (
+        DesiredFile(app_report.SCRIPT, WORKER_SCRIPT.encode(), root_owned),
+        DesiredFile(f"{_DROP_INS}/exits.conf", _EXIT_HOOKS.encode(), PUBLIC),
+        DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
+        DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(host.proxy_user).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART_UNIT_TEXT.encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{_STALL_UNIT}", _render_stall_unit(config).encode(), PUBLIC),
+        *unit_files(triggers),
+    )
+    return replace(
+        host,
+        directories={**host.directories, _DROP_INS: root_owned, app_report.LEASES: proxy_owned},
+        files=(*host.files, *files),
+        units=(*host.units, *triggers),
+    )
+
+
+WORKER_SCRIPT: Final = (
+    render_program(
+        __file__,
+        "worker_exit_lease.sh",
+        exits=app_report.EXITS,
+        running=app_report.RUNNING,
+        leases=app_report.LEASES,
+        nobody=WorkerLeaseHolder.NOBODY,
+        unknown=WorkerLeaseHolder.UNKNOWN,
+        boot_hold=app_paths.BOOT_HOLD,
+        run=app_paths.RUN,
+        current=app_paths.CURRENT,
+    )
+    + "\n"
+)
+
+_EXIT_HOOKS: Final = f"""[Service]
+RuntimeDirectory={app_report.RUNTIME}/%N
+RuntimeDirectoryPreserve=yes
+ExecStop=
+ExecStop=-{app_report.SCRIPT} stopping
+{STOP_LINE}
+ExecStopPost=-{app_report.SCRIPT} ended
+"""
+"""The drop-in for all workers.  It applies without a restart, so `upgrade` can add it.
+
+`$MAINPID` tells an intended stop from a crash, but only before `STOP_LINE` has run.  So the drop-in clears the unit's
+`ExecStop`, and repeats it after the script.
+"""
+
+
+def _render_boot_files(proxy_user: str) -> str:
+    """Render the lines for systemd-tmpfiles.  With `!`, a line counts only during a boot."""
+    owner = f"{proxy_user} {proxy_user}"
+    return f"d {app_report.LEASES} 0755 {owner}\nf! {app_paths.BOOT_HOLD} 0644 {owner}\n"
+
+
+_STALL_TIMER_TEXT: Final = """[Unit]
+Description=Flightmode: looks for stalled workers, every minute
 
 [Timer]
-OnActiveSec=1
-OnUnitInactiveSec=10min
+OnCalendar=minutely
 AccuracySec=5
 
 [Install]
 WantedBy=timers.target
 """
 
-RESTART_TRIGGER: Final = "flightmode-web-restart.path"
-_RESTART_UNIT: Final = "flightmode-web-restart.service"
 
-_TRIGGER: Final = f"""[Unit]
+def _render_stall_unit(config: Config) -> str:
+    """The service starts no process on a machine without workers or without the cache."""
+    command = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.stall_guard"
+    return f"""[Unit]
+Description=Flightmode: looks for stalled workers
+ConditionPathExistsGlob={UNITS}/{app_paths.worker_unit("*")}
+ConditionPathExists={UNITS}/{cache.PROXY}
+
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c {quote_argument(command)}
+TimeoutStartSec=50
+LogLevelMax=notice
+SyslogLevel=warning
+{render_sandbox(config)}ReadWritePaths=
+RuntimeDirectory={app_report.STALL_RUNTIME}
+RuntimeDirectoryPreserve=yes
+"""
+
+
+_RESTART_TRIGGER_TEXT: Final = f"""[Unit]
 Description=Flightmode: waits for the proxy to report a hung web server
 
 [Path]
@@ -55,7 +155,7 @@ PathExists={app_report.RESTART_ASKED}
 WantedBy=paths.target
 """
 
-_RESTART: Final = f"""[Unit]
+_RESTART_UNIT_TEXT: Final = f"""[Unit]
 Description=Flightmode: restarts your application's web server, which hangs
 
 [Service]
@@ -66,10 +166,17 @@ CapabilityBoundingSet=CAP_DAC_OVERRIDE
 {render_sandbox_options()}"""
 
 
-def _render_boot_files(proxy_user: str) -> str:
-    """Render the lines for systemd-tmpfiles.  With `!`, a line counts only during a boot."""
-    owner = f"{proxy_user} {proxy_user}"
-    return f"d {app_report.LEASES} 0755 {owner}\nf! {app_paths.BOOT_HOLD} 0644 {owner}\n"
+_SCAN_TIMER_TEXT: Final = """[Unit]
+Description=Flightmode: looks for files that only this machine has, every ten minutes
+
+[Timer]
+OnActiveSec=1
+OnUnitInactiveSec=10min
+AccuracySec=5
+
+[Install]
+WantedBy=timers.target
+"""
 
 
 def _render_scan_unit(config: Config) -> str:
@@ -92,108 +199,3 @@ RestrictAddressFamilies=none
 RuntimeDirectory={app_report.SCAN_RUNTIME}
 RuntimeDirectoryPreserve=yes
 """
-
-
-def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> DesiredHost:
-    """Add the workers' script and hooks, the directory of their leases, the scan, and the restart."""
-    if host.name not in app_machines(config):
-        return host
-    proxy_user, of_root = host.proxy_user, Ownership(0o755, "root:root")
-    files = (
-        DesiredFile(app_report.SCRIPT, WORKER_SCRIPT.encode(), of_root),
-        DesiredFile(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),
-        DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
-        DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
-        DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(proxy_user).encode(), PUBLIC),
-        DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART.encode(), PUBLIC),
-        DesiredFile(f"{UNITS}/{STALL_UNIT}", render_stall_unit(config).encode(), PUBLIC),
-        *unit_files({SCAN_TIMER: _TIMER, RESTART_TRIGGER: _TRIGGER, STALL_TIMER: STALL_TIMER_TEXT}),
-    )
-    leases = Ownership(0o755, f"{proxy_user}:{proxy_user}")
-    return replace(
-        host,
-        directories={**host.directories, _DROP_INS: of_root, app_report.LEASES: leases},
-        files=(*host.files, *files),
-        units=(*host.units, SCAN_TIMER, RESTART_TRIGGER, STALL_TIMER),
-    )
-
-
-STALL_TIMER: Final = "flightmode-stall-guard.timer"
-
-STALL_UNIT: Final = "flightmode-stall-guard.service"
-
-_PROGRAM: Final = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.stall_guard"
-
-STALL_TIMER_TEXT: Final = """[Unit]
-Description=Flightmode: looks for stalled workers, every minute
-
-[Timer]
-OnCalendar=minutely
-AccuracySec=5
-
-[Install]
-WantedBy=timers.target
-"""
-
-
-def render_stall_unit(config: Config) -> str:
-    """Render the service.  It starts no process on a machine without workers or without the cache."""
-    return f"""[Unit]
-Description=Flightmode: looks for stalled workers
-ConditionPathExistsGlob={UNITS}/{app_paths.worker_unit("*")}
-ConditionPathExists={UNITS}/{cache.PROXY}
-
-[Service]
-Type=oneshot
-ExecStart=/bin/sh -c {quote_argument(_PROGRAM)}
-TimeoutStartSec=50
-LogLevelMax=notice
-SyslogLevel=warning
-{render_sandbox(config)}ReadWritePaths=
-RuntimeDirectory={app_report.STALL_RUNTIME}
-RuntimeDirectoryPreserve=yes
-"""
-
-
-WORKER_SCRIPT: Final = (
-    render_program(
-        __file__,
-        "worker_exit_lease.sh",
-        exits=EXITS,
-        running=RUNNING,
-        leases=LEASES,
-        nobody=WorkerLeaseHolder.NOBODY,
-        unknown=WorkerLeaseHolder.UNKNOWN,
-        boot_hold=app_paths.BOOT_HOLD,
-        run=app_paths.RUN,
-        current=app_paths.CURRENT,
-    )
-    + "\n"
-)
-
-
-def render_exit_hooks(stop_line: str) -> str:
-    """Render the drop-in for all workers.  It applies without a restart, so `upgrade` can add it.
-
-    `$MAINPID` tells an intended stop from a crash, but only before `stop_line` has run.
-    """
-    return f"""[Service]
-RuntimeDirectory={RUNTIME}/%N
-RuntimeDirectoryPreserve=yes
-ExecStop=
-ExecStop=-{SCRIPT} stopping
-{stop_line}
-ExecStopPost=-{SCRIPT} ended
-"""
-
-
-REMOVAL: Final = f"""set -e
-[ ! -e {UNITS}/{RESTART_TRIGGER} ] || systemctl disable --quiet --now {RESTART_TRIGGER}
-rm -f {UNITS}/{RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
-[ ! -e {UNITS}/{STALL_TIMER} ] || systemctl disable --quiet --now {STALL_TIMER}
-rm -rf {UNITS}/{STALL_TIMER} {UNITS}/{STALL_UNIT} /run/{app_report.STALL_RUNTIME}
-[ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
-rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
-rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
-"""
-"""A command that removes all of it, after the workers have stopped."""

@@ -1,5 +1,9 @@
 #!/bin/sh
-## Hosts keep this file.  It records a worker's exits, and runs a worker only while it has the lease.
+## Hosts keep this file as /etc/flightmode/app/worker.  It runs in a worker's unit, as the application's user.
+##   stopping  ExecStop of every worker: notes that systemd was asked to stop it, so the exit is no crash
+##   ended     ExecStopPost of every worker: records any other exit, for ../rules/crashes.py
+##   once      ExecStart of a singleton: waits for the lease, starts its guard, and then runs the worker.
+##             The proxy writes the lease's deadline (../lease_deadline_file.py).
 # Made by `flightmode provision`.  Usage: worker stopping | ended | once NAME COMMAND
 # It sets no variable for the worker, and trusts no PATH: the environment is the application's.
 

@@ -1,1 +1,8 @@
-"""Which worker crashes, which has stalled, and who may run one.  Pure."""
+"""The decisions about workers, as pure functions.
+
+lease.py            which machine may run a singleton
+crashes.py          whether a worker keeps crashing, or is stopped
+stalls.py           when an idle worker that takes no tasks is restarted.  `queues.py` says which queues are its own
+hung_web_server.py  when a web server that doesn't answer is restarted
+findings.py         what `flightmode status` and the alerts say about the machines' reports
+"""

@@ -1,12 +1,13 @@
-"""Decides from a worker's exits whether it keeps crashing.
+"""Decides a worker's state from its process and its recorded exits, and above all whether it keeps crashing.
 
-A single crash is no trouble, and neither is a short series, as during a failover of the database.
+A single crash does not count, and neither does a short series that has ended, as during a failover of the database.
 """
 
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import attrgetter
 from typing import Final
 
 from flightmode.model.app.app_report import WorkerReport, WorkerState
@@ -17,8 +18,8 @@ SHORT_S: Final = 10.0
 SERIES_S: Final = 60.0
 """Crashes with less time between them are one series."""
 WINDOW_S: Final = 3600.0
-ENOUGH: Final = 3
-"""The number of crashes in a running series, or of series in `WINDOW_S`, that is a trouble."""
+CRASH_LIMIT: Final = 3
+"""A worker keeps crashing if its current series has this many crashes, or if `WINDOW_S` has this many series."""
 KILLED_S: Final = 300.0
 """How long a single SIGKILL is reported.  It usually means that memory has run out."""
 ABSENT_S: Final = 8.0
@@ -50,10 +51,10 @@ class WorkerFacts:
     name: str
     has_process: bool
     seen_s: float
-    """When it last had a process, or when the watching began."""
+    """When it last had a process, or when the proxy first saw its unit."""
     exits: tuple[WorkerExit, ...] = ()
     """The oldest first.  A deploy or a restart by hand empties it."""
-    runs_once: bool = False
+    is_singleton: bool = False
     has_begun: bool = True
     """False while it waits for its lease, or for the wanted release."""
     is_paused: bool = False
@@ -61,44 +62,53 @@ class WorkerFacts:
 
 def parse_exits(text: str) -> tuple[WorkerExit, ...]:
     """Read the file of a worker's exits.  The application can write it, so other lines may come."""
-    found = (WorkerExit(float(at), result, status) for at, result, status in _LINE.findall(text))
-    return tuple(sorted(found, key=lambda each: each.at_s))
+    exits = (WorkerExit(float(at_s), result, status) for at_s, result, status in _LINE.findall(text))
+    return tuple(sorted(exits, key=attrgetter("at_s")))
 
 
 def assess_worker(facts: WorkerFacts, now_s: float) -> WorkerReport:
-    """Return the worker's state."""
+    """Return the worker's state, and how it has crashed or was killed."""
     crashes = _find_crashes(facts.exits, now_s)
-    alive_s = max((facts.seen_s, *(each.at_s for each in facts.exits[-1:])))
+    alive_s = max(facts.seen_s, facts.exits[-1].at_s) if facts.exits else facts.seen_s
     why = ""
     if not facts.has_process and now_s - alive_s >= ABSENT_S:
         state = WorkerState.STOPPED
-    elif _keeps_crashing([each.at_s for each in crashes], now_s):
-        state, span = WorkerState.CRASHING, humanize_duration(now_s - crashes[0].at_s)
+    elif _keeps_crashing([crash.at_s for crash in crashes], now_s):
+        state = WorkerState.CRASHING
+        span = humanize_duration(now_s - crashes[0].at_s)
         why = f"{len(crashes)} exits in {span}; the last time it {_describe_exit(crashes[-1])}"
     else:
-        begun = WorkerState.RUNNING if facts.has_begun else WorkerState.WAITING
-        begun = WorkerState.PAUSED if facts.is_paused else begun
-        state = begun if facts.has_process else WorkerState.STARTING
-        kills = [each for each in crashes if each.is_kill and now_s - each.at_s < KILLED_S]
+        state = _find_normal_state(facts)
+        kills = [crash for crash in crashes if crash.is_kill and now_s - crash.at_s < KILLED_S]
         why = _describe_exit(kills[-1]) if kills else ""
-    return WorkerReport(facts.name, state.value, facts.runs_once, why)
+    return WorkerReport(facts.name, state.value, facts.is_singleton, why)
+
+
+def _find_normal_state(facts: WorkerFacts) -> WorkerState:
+    if not facts.has_process:
+        return WorkerState.STARTING
+    if facts.is_paused:
+        return WorkerState.PAUSED
+    return WorkerState.RUNNING if facts.has_begun else WorkerState.WAITING
 
 
 def _find_crashes(exits: Sequence[WorkerExit], now_s: float) -> list[WorkerExit]:
-    early = {one for before, one in pairwise(exits) if one.at_s - before.at_s < SHORT_S}
-    recent = (each for each in exits if now_s - each.at_s < WINDOW_S)
-    return [each for each in recent if each.result != "success" or each in early]
+    early = {later for earlier, later in pairwise(exits) if later.at_s - earlier.at_s < SHORT_S}
+    recent = (ended for ended in exits if now_s - ended.at_s < WINDOW_S)
+    return [ended for ended in recent if ended.result != "success" or ended in early]
 
 
 def _keeps_crashing(times_s: Sequence[float], now_s: float) -> bool:
-    """The trouble is over when the worker has lasted twice as long as between its last series."""
-    if len(times_s) < ENOUGH:
+    """After several series, the worker has recovered when it has run twice as long as between the last of them."""
+    if len(times_s) < CRASH_LIMIT:
         return False
-    gaps_s, calm_s = [b - a for a, b in pairwise(times_s)], now_s - times_s[-1]
-    if max(calm_s, *gaps_s[1 - ENOUGH :]) < SERIES_S:
+    gaps_s = [later_s - earlier_s for earlier_s, later_s in pairwise(times_s)]
+    since_crash_s = now_s - times_s[-1]
+    gap_count = CRASH_LIMIT - 1
+    if max(since_crash_s, *gaps_s[-gap_count:]) < SERIES_S:
         return True
-    pauses_s = [each for each in gaps_s if each >= SERIES_S]
-    return len(pauses_s) >= ENOUGH - 1 and calm_s < 2 * max(pauses_s[1 - ENOUGH :])
+    series_gaps_s = [gap_s for gap_s in gaps_s if gap_s >= SERIES_S]
+    return len(series_gaps_s) >= gap_count and since_crash_s < 2 * max(series_gaps_s[-gap_count:])
 
 
 def _describe_exit(ended: WorkerExit) -> str:

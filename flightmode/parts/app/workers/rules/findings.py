@@ -1,9 +1,10 @@
-"""The checks of the application's workers and files."""
+"""Turns the machines' reports into findings about the workers, the web server and the application's files."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 
-from flightmode.health import worker_finding_codes as lacks
+from flightmode.health import worker_finding_codes as codes
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import SILENT_S, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
@@ -31,65 +32,68 @@ def list_app_machines(evidence: CustomerEvidence) -> list[AppMachine]:
 
 
 def _find_report(evidence: CustomerEvidence, name: str) -> AppMachine:
-    fresh = [each for each in evidence.proxies if each.proxy == name and each.ago_s < SILENT_S]
-    for heard in sorted(fresh, key=lambda each: each.ago_s):
-        if heard.traffic is not None and (report := heard.traffic.app) is not None:
+    heartbeats = [heartbeat for heartbeat in evidence.proxies if heartbeat.proxy == name and heartbeat.ago_s < SILENT_S]
+    for heartbeat in sorted(heartbeats, key=attrgetter("ago_s")):
+        if heartbeat.traffic is not None and (report := heartbeat.traffic.app) is not None:
             if report.problem:
                 return AppMachine(name, None, f"it can't see them: {escape_unprintable(report.problem)}")
             return AppMachine(name, report)
-    if fresh:
-        why = "`provision` has not reached it"
-        return AppMachine(name, None, why, awaits_provision=True)
+    if heartbeats:
+        return AppMachine(name, None, "`provision` has not reached it", awaits_provision=True)
     return AppMachine(name, None, "its proxy does not report")
 
 
 def check_workers(facts: HealthFacts) -> Iterator[Finding]:
-    """Check that each worker runs where it should.  Nothing should before the first deploy."""
-    machines, expected = list_app_machines(facts.evidence), facts.evidence.expected.workers
-    released = {e.name: e.report for e in machines if e.report is not None and e.report.release}
+    """Check that each worker runs where it should.  None is expected before the first deploy."""
+    machines = list_app_machines(facts.evidence)
+    expected = facts.evidence.expected.workers
+    deployed = {machine.name: machine.report for machine in machines if machine.report and machine.report.release}
     is_changing = is_rolling_out(facts)
     for machine in machines:
-        name, report = machine.name, machine.report
-        if report is None:
-            if expected and not (machine.awaits_provision and is_changing):
-                text = f"the state of the workers on {name} is unknown: {machine.why_unknown}"
-                yield lacks.WorkersUnseen.build_finding(text, name)
-            continue
-        has = report.workers if report.release else ()
-        for worker in has:
-            yield from _check_worker_state(name, worker)
-            yield from _check_stall(name, worker)
-        if report.is_held and report.release:
-            text = f"the workers and jobs on {name} wait until it is known to have the wanted release"
-            yield lacks.WorkersUnseen.build_finding(text, name)
-        lacking = [each for each in expected if each not in {worker.name for worker in has}]
-        if lacking and released:
-            what = f"the worker {', '.join(lacking)}" if report.release else "a release"
-            text = f"{name} lacks {what}, so it does not do all background work"
-            # The cluster itself gives a release to a machine that has none.
-            yield lacks.WorkersUnseen.build_finding(text, name, "flightmode provision" if report.release else None)
-    yield from _check_duplicate_workers(facts.evidence.expected.run_once, released)
-    # A machine that has not been heard yet may be the one that runs it.
-    if facts.evidence.listened_s >= SILENT_S or all(each.report for each in machines):
-        workers = [worker for report in released.values() for worker in report.workers]
+        if machine.report is not None:
+            yield from _check_machine(machine.name, machine.report, expected if deployed else ())
+        elif expected and not (machine.awaits_provision and is_changing):
+            text = f"the state of the workers on {machine.name} is unknown: {machine.why_unknown}"
+            yield codes.WorkersUnseen.build_finding(text, machine.name)
+    yield from _check_duplicate_workers(facts.evidence.expected.run_once, deployed)
+    # A machine that has not reported yet may be the one that does the work.
+    if facts.evidence.listened_s >= SILENT_S or all(machine.report for machine in machines):
+        workers = [worker for report in deployed.values() for worker in report.workers]
         yield from _check_singleton_running(workers)
         yield from _check_paused_workers(workers, facts.evidence.releases)
 
 
+def _check_machine(machine: str, report: AppReport, expected: Sequence[str]) -> Iterator[Finding]:
+    workers = report.workers if report.release else ()
+    for worker in workers:
+        yield from _check_worker_state(machine, worker)
+        yield from _check_stall(machine, worker)
+    if report.is_held and report.release:
+        text = f"the workers and jobs on {machine} wait until it is known to have the wanted release"
+        yield codes.WorkersUnseen.build_finding(text, machine)
+    installed = {worker.name for worker in workers}
+    if missing := [name for name in expected if name not in installed]:
+        what = f"the worker {', '.join(missing)}" if report.release else "a release"
+        text = f"{machine} lacks {what}, so it does not do all background work"
+        # The cluster itself gives a release to a machine that has none.
+        yield codes.WorkersUnseen.build_finding(text, machine, "flightmode provision" if report.release else None)
+
+
 def _check_worker_state(machine: str, worker: WorkerReport) -> Iterator[Finding]:
-    name, why = escape_unprintable(worker.name), escape_unprintable(worker.why)
+    name = escape_unprintable(worker.name)
+    why = escape_unprintable(worker.why)
     subject = f"the worker {name} on {machine}"
     if worker.state == WorkerState.CRASHING:
-        yield lacks.WorkerCrashes.build_finding(f"{subject} keeps crashing: {why}", machine)
+        yield codes.WorkerCrashes.build_finding(f"{subject} keeps crashing: {why}", machine)
     elif worker.state == WorkerState.STOPPED:
         # The name comes from the machine, and a person may paste this command.
         is_plain = name.isascii() and name.replace("-", "").isalnum()
         remedy = f"systemctl restart {app_paths.worker_unit(name)}" if is_plain else None
-        yield lacks.WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
+        yield codes.WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
     elif worker.state not in tuple(WorkerState):
-        yield lacks.WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
+        yield codes.WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
     elif why and worker.stall != StallState.RESTARTED:
-        yield lacks.WorkerKilled.build_finding(f"{subject} {why}", machine)
+        yield codes.WorkerKilled.build_finding(f"{subject} {why}", machine)
 
 
 def _check_stall(machine: str, worker: WorkerReport) -> Iterator[Finding]:
@@ -97,35 +101,35 @@ def _check_stall(machine: str, worker: WorkerReport) -> Iterator[Finding]:
     queue = f"the queue {escape_unprintable(worker.stalled_queue)}"
     if worker.stall == StallState.RESTARTED:
         text = f"{subject} was idle, but took no tasks from {queue}, so Flightmode has restarted it"
-        yield lacks.WorkerRestarted.build_finding(text, machine)
+        yield codes.WorkerRestarted.build_finding(text, machine)
     elif worker.stall == StallState.UNCURED:
-        yield lacks.WorkerStalled.build_finding(
+        yield codes.WorkerStalled.build_finding(
             f"{subject} takes no tasks from {queue}: a restart did not help", machine
         )
     elif worker.stall == StallState.UNEXPLAINED:
         text = f"tasks wait in {queue}, and none is taken: {subject} may be busy, so it is not restarted"
-        yield lacks.TasksWait.build_finding(text, machine)
+        yield codes.TasksWait.build_finding(text, machine)
 
 
 def _check_duplicate_workers(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:
-    """`upgrade` and a failed `provision` install flightmode.toml, but leave the workers' units."""
+    """A singleton can run twice after `upgrade` or a failed `provision`, which install flightmode.toml but no units."""
     for name in run_once:
-        busy = [
+        running_on = [
             machine
             for machine, report in reports.items()
-            if any(e.name == name and e.state == WorkerState.RUNNING for e in report.workers)
+            if any(worker.name == name and worker.state == WorkerState.RUNNING for worker in report.workers)
         ]
-        if busy[1:]:
-            text = f"the worker {name} must run once, but runs on {' and '.join(busy)}"
-            yield lacks.WorkerRunsTwice.build_finding(text)
+        if len(running_on) > 1:
+            text = f"the worker {name} must run once, but runs on {' and '.join(running_on)}"
+            yield codes.WorkerRunsTwice.build_finding(text)
 
 
 def _check_singleton_running(workers: list[WorkerReport]) -> Iterator[Finding]:
     idle = (WorkerState.WAITING, WorkerState.STOPPED)
-    for name in sorted({each.name for each in workers if each.runs_once}):
-        if all(each.state in idle for each in workers if each.name == name):
+    for name in sorted({worker.name for worker in workers if worker.runs_once}):
+        if all(worker.state in idle for worker in workers if worker.name == name):
             text = f"the worker {escape_unprintable(name)} must run once, but no machine is seen to run it"
-            yield lacks.WorkerNowhere.build_finding(text)
+            yield codes.WorkerNowhere.build_finding(text)
 
 
 def _check_paused_workers(workers: list[WorkerReport], releases: ReleasesRecord | None) -> Iterator[Finding]:
@@ -137,15 +141,15 @@ def _check_paused_workers(workers: list[WorkerReport], releases: ReleasesRecord 
     for name in sorted({worker.name for worker in workers if worker.state == WorkerState.PAUSED}):
         if all(worker.state in idle for worker in workers if worker.name == name):
             text = f"the worker {escape_unprintable(name)} is paused until a deploy ends, and no machine does its work"
-            yield lacks.WorkerNowhere.build_finding(text)
+            yield codes.WorkerNowhere.build_finding(text)
 
 
 def check_web_restarts(facts: HealthFacts) -> Iterator[Finding]:
-    """Tell of each web server that has hung lately."""
+    """Report each web server that was restarted recently because it hung."""
     for machine in list_app_machines(facts.evidence):
         if machine.report is not None and machine.report.was_web_restarted:
             text = f"the application on {machine.name} stopped answering, so Flightmode has restarted it"
-            yield lacks.WebServerRestarted.build_finding(text, machine.name)
+            yield codes.WebServerRestarted.build_finding(text, machine.name)
 
 
 def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
@@ -154,7 +158,7 @@ def check_local_files(facts: HealthFacts) -> Iterator[Finding]:
         files = machine.report and machine.report.files
         if files and files.count:
             text = f"only {machine.name} has {describe_files(files)}: a lost machine loses them"
-            yield lacks.FilesOnOneMachine.build_finding(text, machine.name)
+            yield codes.FilesOnOneMachine.build_finding(text, machine.name)
 
 
 def describe_files(files: LocalFiles) -> str:

@@ -10,12 +10,12 @@ from typing import Final
 from flightmode.model.traffic.proxy_traffic import SLOW_S, IdleProbeResult, ProxySample
 
 SILENT_S: Final = 60.0
-AGAIN_S: Final = 600.0
-"""The least time between two restarts on one machine."""
-TOLD_S: Final = 900.0
-"""How long a restart is reported.  It exceeds `AGAIN_S`, so that a series is one warning."""
+RESTART_INTERVAL_S: Final = 600.0
+"""The least time between two restarts of the same web server or worker."""
+RESTART_REPORTED_S: Final = 900.0
+"""How long a restart is reported.  It exceeds the interval, so that a series of restarts is one warning."""
 _LEAST_PROBES: Final = 2
-"""A stall of the whole machine fails one probe, however long it is."""
+"""One failed probe is no evidence, because the whole machine may have been suspended during it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class WebProbe:
 
     began_s: float
     process: int | None
-    """The server's oldest process.  None: it does not run, which is systemd's or a person's matter."""
+    """The server's oldest process.  None if it does not run: systemd restarts it then, unless a person stopped it."""
     is_answered: bool
     is_database_healthy: bool
     """Whether it has been so since the previous probe."""
@@ -41,8 +41,9 @@ class WebSilence:
 
 def is_database_serving(sample: ProxySample, probed: IdleProbeResult) -> bool:
     """Whether no client of this proxy is refused by the primary, or kept waiting."""
-    queues = (each.queue for each in sample.pools)
-    return not probed.why and not any(e.paused or max(e.oldest_wait_s, e.oldest_statement_s) >= SLOW_S for e in queues)
+    queues = (pool.queue for pool in sample.pools)
+    is_slow = any(queue.paused or max(queue.oldest_wait_s, queue.oldest_statement_s) >= SLOW_S for queue in queues)
+    return not probed.why and not is_slow
 
 
 def extend_silence(before: WebSilence | None, probe: WebProbe) -> WebSilence | None:
@@ -58,5 +59,5 @@ def is_restart_due(silence: WebSilence | None, now_s: float, start_s: float, res
     """Whether to restart the server now.  `start_s` is the time that it may take to start."""
     if silence is None or silence.probes < _LEAST_PROBES:
         return False
-    is_allowed = restarted_s is None or now_s - restarted_s >= AGAIN_S
+    is_allowed = restarted_s is None or now_s - restarted_s >= RESTART_INTERVAL_S
     return is_allowed and now_s - silence.since_s >= max(SILENT_S, start_s)

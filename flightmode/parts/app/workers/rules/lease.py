@@ -1,9 +1,8 @@
-"""Decides which machine may run a worker that runs once.
+"""Decides which machine may run a singleton.  `model/app/worker_lease.py` has the times.
 
-The holder counts its lease from when it sent a renewal.  The others count from when they saw that
-renewal, which is later.  So no two clocks are compared.  A restore or a forced failover can bring
-back an old row.  So a token that has run out is never used again, and a new server, or a missing
-row, makes everybody wait the whole time.
+The holder counts its lease from when it sent a renewal.  The others count from when they saw that renewal, which is
+later.  So no two clocks are compared.  A restore or a forced failover can bring back an old row.  So an expired token
+is never used again, and after a change of server, or with a missing row, every machine waits the whole `TAKE_OVER_S`.
 """
 
 from dataclasses import replace
@@ -17,7 +16,7 @@ _UNREACHABLE_S: Final = 30.0
 
 
 class WorkerLeaseHolder(StrEnum):
-    """The lease's holder, as a waiting machine sees it.  A deploy's check reads these words."""
+    """The lease's holder, as a waiting machine sees it.  `machines/health_check.py` depends on these values."""
 
     ELSEWHERE = "elsewhere"
     NOBODY = "nobody"
@@ -30,7 +29,7 @@ def has_token(memory: LeaseMemory, now_s: float) -> bool:
 
 
 def record_lease_row(memory: LeaseMemory, row: LeaseRow, received_s: float) -> LeaseMemory:
-    """Remember a reading.  Any change begins the wait again."""
+    """Remember the row as it was read.  Any change restarts the wait for a takeover."""
     if row == memory.row:
         return replace(memory, answered_s=received_s)
     before = memory.row

@@ -3,6 +3,7 @@
 import re
 import shlex
 from collections.abc import Collection, Sequence
+from itertools import pairwise
 from typing import Final
 
 _RQ_FLAG: Final = (
@@ -24,18 +25,27 @@ def list_heard_queues(
         return None
     excluded: list[str] = []
     if library == "celery":
-        names, excluded = _list_values("-Q", "--queues", words), _list_values("-X", "--exclude-queues", words)
+        names = _list_values("-Q", "--queues", words)
+        excluded = _list_values("-X", "--exclude-queues", words)
     else:
-        values = {at + 1 for at, each in enumerate(words) if each.startswith("-") and not re.fullmatch(_RQ_FLAG, each)}
-        names = [each for at, each in enumerate(words) if at not in values and not each.startswith("-")]
+        names = _list_rq_arguments(words)
         has_file = "RQ_CONFIG" in variables or "RQ_CONFIG=" in command or _list_values("-c", "--config", words)
         if has_file and not names:
             return None
     if re.search(r"[$`]", "".join(names + excluded)):
         return None
-    return [each for each in names or default_names if each not in excluded]
+    return [name for name in names or default_names if name not in excluded]
+
+
+def _list_rq_arguments(words: list[str]) -> list[str]:
+    """Return the words that are neither an option nor an option's value."""
+    return [
+        word
+        for previous, word in pairwise(["", *words])
+        if not word.startswith("-") and (not previous.startswith("-") or re.fullmatch(_RQ_FLAG, previous))
+    ]
 
 
 def _list_values(short: str, long: str, words: list[str]) -> list[str]:
-    lists = re.findall(rf"(?<!\S)(?:{short} ?|{long}[ =])(\S+)", " ".join(words))
-    return [name for each in lists for name in each.split(",")]
+    values = re.findall(rf"(?<!\S)(?:{short} ?|{long}[ =])(\S+)", " ".join(words))
+    return [name for value in values for name in value.split(",")]

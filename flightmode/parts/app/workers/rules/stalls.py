@@ -2,6 +2,8 @@
 
 The evidence is the task at the head of a queue.  A queue's length proves nothing, because tasks may come as fast as
 they go.  A worker is restarted only if it is known to be idle while that task waits.
+
+A *look* is one observation of a worker and its queues.  The stall guard takes one every minute.
 """
 
 from dataclasses import dataclass, replace
@@ -9,7 +11,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.model.app.app_report import StallState
-from flightmode.parts.app.workers.rules.hung_web_server import AGAIN_S, TOLD_S
+from flightmode.parts.app.workers.rules.hung_web_server import RESTART_INTERVAL_S, RESTART_REPORTED_S
 
 STALLED_S: Final = 170.0
 """Four looks, a minute apart.  Celery waits up to 32 seconds between its attempts to reconnect."""
@@ -18,9 +20,9 @@ UNEXPLAINED_S: Final = 900.0
 EXIT_S: Final = 45.0
 """The time that an idle worker has for its shutdown."""
 MOST_RESTARTS: Final = 3
-"""For one waiting task.  The worker may not be meant to take it."""
+"""The limit for one waiting task, which may not be meant for this worker."""
 _LEAST_LOOKS: Final = 3
-"""A pause of the whole machine lies between two looks, however long it is."""
+"""Time alone is no evidence, because the whole machine may have been suspended between two looks."""
 
 
 class Activity(StrEnum):
@@ -97,7 +99,7 @@ def decide_remedy(history: StallHistory, look: WorkerLook | None, now_s: float) 
         return history, Remedy.KILL if is_stuck else Remedy.NONE
     if wait is None or wait.idle_looks < _LEAST_LOOKS or now_s - wait.idle_since_s < STALLED_S:
         return history, Remedy.NONE
-    if restart is not None and now_s - restart.at_s < AGAIN_S:
+    if restart is not None and now_s - restart.at_s < RESTART_INTERVAL_S:
         return history, Remedy.NONE
     failed_restarts = _count_failed_restarts(history)
     if failed_restarts >= MOST_RESTARTS:
@@ -115,7 +117,7 @@ def describe_stall(history: StallHistory, now_s: float) -> tuple[StallState, str
             return StallState.UNCURED, _name_queue(restart.heads)
     elif wait is not None and now_s - wait.since_s >= UNEXPLAINED_S:
         return StallState.UNEXPLAINED, _name_queue(wait.look.heads)
-    if restart is not None and now_s - restart.at_s < TOLD_S:
+    if restart is not None and now_s - restart.at_s < RESTART_REPORTED_S:
         return StallState.RESTARTED, _name_queue(restart.heads)
     return None
 

@@ -1,4 +1,4 @@
-"""The setup that `test_application.py` shares with other tests."""
+"""A directory tree that stands for a machine with workers, for the tests of the proxy's report and of leases."""
 
 import subprocess
 from pathlib import Path
@@ -17,7 +17,8 @@ class FakeRoot:
     """A machine with the workers `beat` and `mail`.  Only its processes are made up."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self.watcher = root, AppWatcher(root)
+        self.root = root
+        self.watcher = AppWatcher(root)
         for unit, text in render_app_units(parse_config(TEXT + APP)).items():
             self.write(f"/etc/systemd/system/{unit}", text)
         for pid, name in ((1, "init"), (10, "worker-beat"), (11, "worker-mail")):
@@ -26,7 +27,7 @@ class FakeRoot:
             self.write(f"/run/{app_report.RUNTIME}/flightmode-{name}/other", "")
         self.write("/proc/uptime", Path("/proc/uptime").read_text())
         self.write(app_paths.RUN, '#!/bin/sh\nexec sh -c "$2"').chmod(0o755)
-        self.write("/notify", f'#!/bin/sh\necho "$2" >> {root}/told').chmod(0o755)
+        self.write("/notify", f'#!/bin/sh\necho "$2" >> {root}/notified').chmod(0o755)
         self.write(app_paths.RECORD, "").with_name("current").symlink_to(f"{app_paths.RELEASES}/abc-1234")
         script = WORKER_SCRIPT.replace("/usr/bin/systemd-notify", f"{root}/notify")
         script = script.replace(app_report.LEASES, str(root)).replace(app_paths.RUN, f"{root}{app_paths.RUN}")
@@ -39,12 +40,12 @@ class FakeRoot:
         return target
 
     def start(self, name: str, *words: str, **variables: str) -> subprocess.Popen[bytes]:
-        room = f"{self.root}/run/{app_report.RUNTIME}/flightmode-worker-{name}"
-        argv, given = ["/bin/sh", f"{self.root}/worker", *words], {"RUNTIME_DIRECTORY": room}
-        return subprocess.Popen(argv, env=given | variables, start_new_session=True)
+        runtime_dir = f"{self.root}/run/{app_report.RUNTIME}/flightmode-worker-{name}"
+        argv = ["/bin/sh", f"{self.root}/worker", *words]
+        return subprocess.Popen(argv, env={"RUNTIME_DIRECTORY": runtime_dir} | variables, start_new_session=True)
 
     def read_states(self) -> list[str]:
         report = self.watcher.read_report()
         assert report is not None
         assert (report.release, report.problem) == ("abc-1234", "")
-        return [each.state for each in report.workers]
+        return [worker.state for worker in report.workers]

@@ -1,4 +1,4 @@
-"""Tests the look at a machine's workers, with the real script and a tree that stands for `/`."""
+"""Tests the proxy's report on a machine's workers, with the real script and a tree that stands for `/`."""
 
 import os
 import signal
@@ -62,14 +62,16 @@ def test_the_scan_s_result_reaches_the_report_while_it_is_recent(tmp_path: Path)
 
 
 async def test_a_worker_runs_only_while_its_lease_lasts(tmp_path: Path) -> None:
-    machine, file, told = FakeRoot(tmp_path), LeaseFile(tmp_path / "beat"), tmp_path / "told"
+    machine = FakeRoot(tmp_path)
+    file = LeaseFile(tmp_path / "beat")
+    notified = tmp_path / "notified"
     now_s = machine.watcher.read_uptime_s()
     memory = LeaseMemory(now_s, "token", now_s + 999, now_s + 999, LeaseRow("server"))
     worker = machine.start("beat", "once", "beat", f": > {tmp_path}/began; exec /bin/sleep 999")
     try:
-        await until(lambda: told.exists() and "lease: nobody" in told.read_text())
+        await until(lambda: notified.exists() and "lease: nobody" in notified.read_text())
         await file.save_memory(replace(memory, permission_ends_s=now_s - 1), "elsewhere")
-        await until(lambda: "lease: elsewhere" in told.read_text())
+        await until(lambda: "lease: elsewhere" in notified.read_text())
         assert (machine.read_states()[0], (tmp_path / "began").exists()) == ("waiting", False)
         await file.save_memory(memory, "nobody")
         await until((tmp_path / "began").exists)
@@ -84,8 +86,8 @@ async def test_a_worker_runs_only_while_its_lease_lasts(tmp_path: Path) -> None:
 
 def test_only_one_process_keeps_a_lease(tmp_path: Path) -> None:
     file = LeaseFile(tmp_path / "beat")
-    with file.try_lock() as one, file.try_lock() as other:
-        assert (one, other) == (True, False)
+    with file.try_lock() as first, file.try_lock() as second:
+        assert (first, second) == (True, False)
 
 
 def test_a_worker_with_an_underscore_in_its_name_is_seen(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Tests which series of exits are a trouble."""
+"""Tests which series of exits mean that a worker keeps crashing."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -8,11 +8,13 @@ import pytest
 from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
 
 NOW_S = 100_000.0
-CLEAN, FAILS, KILLED = "success 0", "exit-code 1", "signal KILL"
+CLEAN = "success 0"
+FAILS = "exit-code 1"
+KILLED = "signal KILL"
 
 
 def make_facts(how: str, ago_s: Iterable[float]) -> WorkerFacts:
-    text = "".join(f"{NOW_S - each} {how}\n" for each in ago_s)
+    text = "".join(f"{NOW_S - age_s} {how}\n" for age_s in ago_s)
     return WorkerFacts("mail", has_process=True, seen_s=NOW_S, exits=parse_exits(text))
 
 

@@ -73,8 +73,8 @@ async def test_restarts_are_rare_and_told(
             asked.replace(tmp_path / app_report.RESTART_BEGUN[1:])
             restarts_s.append(now_s)
     assert restarts_s == expected_s
-    told = [each.node for each in build_status(HOLDER, report).findings if each.code == "FM858"]
-    assert told == (["fra"] if expected_s else [])
+    reported = [finding.node for finding in build_status(HOLDER, report).findings if finding.code == "FM858"]
+    assert reported == (["fra"] if expected_s else [])
 
 
 def test_a_server_that_answers_or_starts_or_has_missed_one_probe_is_left_alone() -> None:
@@ -87,6 +87,6 @@ def test_a_server_that_answers_or_starts_or_has_missed_one_probe_is_left_alone()
 
 def test_a_database_that_keeps_a_client_waiting_is_not_healthy() -> None:
     queues = (PoolQueue(), PoolQueue(oldest_wait_s=9), PoolQueue(oldest_statement_s=9), PoolQueue(paused=True))
-    samples = [ProxySample(0, (PoolCounts("a", "a", queue=each),)) for each in queues]
-    assert [is_database_serving(each, IdleProbeResult()) for each in samples] == [True, False, False, False]
+    samples = [ProxySample(0, (PoolCounts("a", "a", queue=queue),)) for queue in queues]
+    assert [is_database_serving(sample, IdleProbeResult()) for sample in samples] == [True, False, False, False]
     assert not is_database_serving(samples[0], IdleProbeResult(0, "refused"))

@@ -68,11 +68,13 @@ def test_the_slice_and_the_machine_both_limit_the_memory(tmp_path: Path, limit: 
 def test_a_successor_starts_early_only_without_a_lease_and_with_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replace_workers, "_read_property", lambda *_: CGROUP)
     monkeypatch.setattr(replace_workers, "measure_memory", lambda _: (200, 300))
-    once, first, second = (
-        RunningWorker(app_paths.worker_unit(name), os.getpid(), f"{name}.1.scope", "1", runs_once=name == "once")
-        for name in ("once", "first", "second")
+    singleton, first, second = (
+        RunningWorker(
+            app_paths.worker_unit(name), os.getpid(), f"{name}.1.scope", "1", is_singleton=name == "singleton"
+        )
+        for name in ("singleton", "first", "second")
     )
-    assert replace_workers._choose_movable([once, first, second]) == [first]
+    assert replace_workers._choose_movable([singleton, first, second]) == [first]
 
 
 @pytest.mark.parametrize(
@@ -82,11 +84,11 @@ def test_a_successor_starts_early_only_without_a_lease_and_with_memory(monkeypat
 def test_a_worker_waits_for_a_deploy_but_not_for_a_reboot_that_never_comes(
     tmp_path: Path, suffix: str, age_s: float, waits: bool
 ) -> None:
-    mark = tmp_path / f"mail{suffix}"
-    mark.touch()
-    os.utime(mark, (time.time() - age_s,) * 2)
+    marker = tmp_path / f"mail{suffix}"
+    marker.touch()
+    os.utime(marker, (time.time() - age_s,) * 2)
     script = RUN_SCRIPT.replace(f"/run/{app_report.RUNTIME}", str(tmp_path))
-    script = script.replace("/bin/sleep 0.5", f"echo waits; rm {mark}")
+    script = script.replace("/bin/sleep 0.5", f"echo waits; rm {marker}")
     variables = {"PATH": os.defpath, "RUNTIME_DIRECTORY": f"{tmp_path}/mail"}
     output = subprocess.check_output(["sh", "-c", script, "run", "/", "echo works"], env=variables, timeout=30)
     assert output.split() == [b"waits"] * waits + [b"works"]
@@ -98,8 +100,8 @@ def test_a_worker_is_paused_before_provision_removes_it(tmp_path: Path) -> None:
     (tmp_path / "etc/next" / app_paths.WEB_UNIT).touch()
     (tmp_path / "units" / MAIL).touch()
     machine.program("bin/systemctl", '#!/bin/sh\necho MainPID=0; [ "$1" != disable ] || ls $MACHINE/workers >&2')
-    ran = machine.sh(unit_scripts.install_files_command(unit_scripts.NEXT))
-    assert (ran.status, ran.err.split()) == (0, [f"flightmode-worker-mail{app_report.PAUSED}"])
+    result = machine.sh(unit_scripts.install_files_command(unit_scripts.NEXT))
+    assert (result.status, result.err.split()) == (0, [f"flightmode-worker-mail{app_report.PAUSED}"])
     assert [path.name for path in (*tmp_path.glob("units/*"), *tmp_path.glob("workers/*"))] == [app_paths.WEB_UNIT]
 
 

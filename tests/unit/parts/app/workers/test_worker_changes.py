@@ -88,8 +88,8 @@ def test_all_that_runs_the_application_has_its_tmp_on_the_disk() -> None:
         texts += [scripts.start_command(config, run, has_terminal=False)]
         texts += [build_release(config, "a"), run_migration(config, "a", "a.1")]
     for text in texts:
-        at = site.app.instance if f"User={site.app.instance.user}" in text else PRODUCTION
-        assert f"BindPaths={at.temporary_dir}/" in text
+        instance = site.app.instance if f"User={site.app.instance.user}" in text else PRODUCTION
+        assert f"BindPaths={instance.temporary_dir}/" in text
 
 
 @pytest.mark.slow
