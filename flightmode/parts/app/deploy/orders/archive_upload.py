@@ -1,4 +1,4 @@
-"""Uploads a release's archive to the database nodes, in parts that a slow uplink delivers in time."""
+"""Uploads a release's archive to the database nodes, in parts that are small enough for a slow connection."""
 
 import asyncio
 import time
@@ -12,24 +12,24 @@ from flightmode.operations.local.progress_events import Report
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 
 TRANSIENT_ERRORS: Final = (NodeUnreachable, AgentUnavailable, StoreUnknown, WrongAnswer)
-"""After these, the same request may succeed.  An answer that is cut off is a WrongAnswer."""
+"""After these, the same request may succeed.  A truncated response is a WrongAnswer."""
 STALLED_S: Final = 60.0
 """How long an upload may make no progress."""
 GRACE_S: Final = 5.0
-"""The least time that the other nodes get after the first one has the archive."""
+"""The minimum time that the other nodes get after the first one has the archive."""
 RETRY_S: Final = 0.5
-_FIRST_BYTES: Final = 16 * 1024
-_LEAST_BYTES: Final = 1024
+_FIRST_PART_BYTES: Final = 16 * 1024
+_SMALLEST_PART_BYTES: Final = 1024
 _QUICK_S: Final = 1.25
 _SLOW_S: Final = 2.5
 """Half of the time in which a request must reach the API."""
 _ANSWER_S: Final = 20.0
-"""After the last part, the node checks the whole file."""
-_NEWS_S: Final = 30.0
+"""It is this long because the node hashes the whole file before it answers the last part."""
+_REPORT_EVERY_S: Final = 30.0
 
 
 class ArchiveUpload:
-    """One archive on its way to several nodes."""
+    """The upload of one archive to several nodes."""
 
     def __init__(self, cluster: ClusterClient, archive: bytes, report: Report) -> None:
         self._cluster = cluster
@@ -39,7 +39,7 @@ class ArchiveUpload:
         self._reported_s = time.monotonic()
 
     async def send_to(self, nodes: Sequence[str]) -> tuple[str, ...]:
-        """Send to all at once, and return those that have it.  Raises a node's error if none has."""
+        """Send to all these nodes at once, and return those that have it.  Raises a node's error if none has."""
         began_s = time.monotonic()
         uploads = {node: asyncio.create_task(self._send_to_node(node)) for node in nodes}
         failures = list[FlightmodeError]()
@@ -60,10 +60,10 @@ class ArchiveUpload:
             await asyncio.gather(*uploads.values(), return_exceptions=True)
 
     async def _send_to_node(self, node: str) -> FlightmodeError | None:
-        """Return None when the node has the archive.  Each answer says where to continue."""
+        """Return None when the node has the archive, or else the error.  Each response has the next offset."""
         offset = 0
-        furthest = 0
-        part_bytes = _FIRST_BYTES
+        furthest_offset = 0
+        part_bytes = _FIRST_PART_BYTES
         advanced_s = time.monotonic()
         failure: FlightmodeError = WrongAnswer(f"{node} does not keep the release's archive")
         while time.monotonic() - advanced_s < STALLED_S:
@@ -72,7 +72,7 @@ class ArchiveUpload:
                 offset = await self._send_part(node, offset, part_bytes)
             except TRANSIENT_ERRORS as interruption:
                 failure = interruption
-                part_bytes = max(part_bytes // 4, _LEAST_BYTES)
+                part_bytes = max(part_bytes // 4, _SMALLEST_PART_BYTES)
                 await asyncio.sleep(RETRY_S)
                 continue
             except FlightmodeError as refusal:
@@ -80,8 +80,8 @@ class ArchiveUpload:
             if offset == len(self._archive):
                 return None
             part_bytes = adapt_part_size(part_bytes, time.monotonic() - sent_s)
-            if offset > furthest:
-                furthest = offset
+            if offset > furthest_offset:
+                furthest_offset = offset
                 advanced_s = time.monotonic()
                 self._report_if_slow(node, offset)
         return failure
@@ -100,7 +100,7 @@ class ArchiveUpload:
         return received
 
     def _report_if_slow(self, node: str, offset: int) -> None:
-        if time.monotonic() - self._reported_s >= _NEWS_S:
+        if time.monotonic() - self._reported_s >= _REPORT_EVERY_S:
             self._reported_s = time.monotonic()
             self._report(f"still uploading: {node} has {100 * offset // len(self._archive)} %")
 
@@ -110,5 +110,5 @@ def adapt_part_size(part_bytes: int, took_s: float) -> int:
     if took_s < _QUICK_S:
         return min(part_bytes * 2, CHUNK_BYTES)
     if took_s > _SLOW_S:
-        return max(part_bytes // 2, _LEAST_BYTES)
+        return max(part_bytes // 2, _SMALLEST_PART_BYTES)
     return part_bytes

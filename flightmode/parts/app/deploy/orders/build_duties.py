@@ -1,4 +1,4 @@
-"""Builds a database node's duties for releases."""
+"""Builds a database node's two duties for orders."""
 
 from typing import Final
 
@@ -18,24 +18,24 @@ from flightmode.steward.hooks import StewardSetup
 from flightmode.steward.loop import StewardClocks
 
 _CONDUCTOR: Final = "flightmode.daemon.release_conductor"
-_EACH_ROUND_S: Final = 4.0
+_EVERY_S: Final = 4.0
 
 
 def build_release_duties(setup: StewardSetup) -> tuple[Duty, ...]:
-    """Return the duty that runs conductors, and the one that gives the cluster's own orders."""
+    """Return the duty that runs conductors, and the one that orders catch-ups and trials."""
     config = setup.config
     node = setup.node
-    places = locations_of(config, node)
+    locations = locations_of(config, node)
     records = ReleaseRecords(setup.store, config.cluster.name)
 
     clock = SystemClock()
-    archives = UploadedArchives(places.state_dir / ARCHIVES_DIR)
+    archives = UploadedArchives(locations.state_dir / ARCHIVES_DIR)
     command = (*module_argv(_CONDUCTOR), "--config", str(setup.config_path), "--node", node)
     conductors = ConductorDuty(node, records, archives, command, StewardClocks(clock.now_s, clock.wall_s))
 
-    client = ApiStatusClient(node, {node: api_url(config, node)}, fast_client_context(places.tls_dir))
+    client = ApiStatusClient(node, {node: api_url(config, node)}, fast_client_context(locations.tls_dir))
     checks = ReleaseChecksDuty(config, records, client.ask)
     return (
-        Duty(DUTY, DutyPlacement.EVERYWHERE, _EACH_ROUND_S, conductors.work),
-        Duty(CHECKS_DUTY, DutyPlacement.LEADER, _EACH_ROUND_S, checks.work),
+        Duty(DUTY, DutyPlacement.EVERYWHERE, _EVERY_S, conductors.work),
+        Duty(CHECKS_DUTY, DutyPlacement.LEADER, _EVERY_S, checks.work),
     )

@@ -1,4 +1,4 @@
-"""The duty `release-checks`: the leader's steward gives the orders that no person gives."""
+"""The duty `release-checks`: the leader's steward orders catch-ups and trials."""
 
 import uuid
 from collections.abc import Iterable
@@ -27,7 +27,7 @@ _log = structlog.get_logger("steward.releases")
 class ReleaseChecksDuty:
     """Orders a trial if a new release hurts customers, and a catch-up if a machine is behind.
 
-    After the cluster has gone back, it also counts the previous release's errors.
+    After an automatic rollback, it also counts the previous release's errors.
     """
 
     config: Config
@@ -41,22 +41,22 @@ class ReleaseChecksDuty:
         if answer is None:
             return
         status = codec.from_data(Status, answer)
-        counted = await self._count_minute(before.value, status, context)
-        if counted != before.value:
-            await self.records.replace(before, counted)
+        with_minute = await self._count_minute(before.value, status, context)
+        if with_minute != before.value:
+            await self.records.replace(before, with_minute)
             return
-        caught_up = _advance_catch_up(before.value, status, context)
+        with_catch_up = _advance_catch_up(before.value, status, context)
         trial_reason = await self._find_trial_reason(before.value, status, context)
-        if caught_up == before.value and not trial_reason:
+        if with_catch_up == before.value and not trial_reason:
             return
 
-        activity, is_same_activity = await read_cluster_activity(
+        activity, activity_unchanged = await read_cluster_activity(
             self.records.store, self.records.cluster, context.wall_s
         )
         if activity.has_drill or activity.has_major_upgrade or activity.has_command:
             return
-        after = caught_up
-        if trial_reason and self._may_go_back(activity):
+        after = with_catch_up
+        if trial_reason and self._may_roll_back(activity):
             order_id = uuid.uuid4().hex
             after = open_trial(before.value, trial_reason, order_id=order_id, by=context.me, wall_s=context.wall_s)
         if after == before.value:
@@ -64,14 +64,14 @@ class ReleaseChecksDuty:
 
         order = after.order
         audit_entry = None if order is None else AuditEntry(order.by, describe_order(after), order.wall_s)
-        if await self.records.replace(before, after, audit_entry, is_same_activity) and order is not None:
+        if await self.records.replace(before, after, audit_entry, activity_unchanged) and order is not None:
             _log.info("gave an order", order=order.request.id, kind=order.request.kind, why=order.request.reason)
 
     async def _find_trial_reason(self, record: ReleasesRecord, status: Status, context: DutyContext) -> str:
         # Only an entry counts what customers get.
         if not self.config.entry.domains or not may_have_trial(record, context.wall_s):
             return ""
-        # Imported here, because only the time after a deploy needs them.
+        # Imported here, because they are needed only after a deploy.
         from flightmode.model.web.entry_overview import PATH, EntryOverview
         from flightmode.parts.app.deploy.rules.release_comparison import find_trial_reason
 
@@ -82,9 +82,10 @@ class ReleaseChecksDuty:
         return find_trial_reason(record.watch, overview, status, context.wall_s, await _read_dependencies(context))
 
     async def _count_minute(self, record: ReleasesRecord, status: Status, context: DutyContext) -> ReleasesRecord:
+        """Return the record with the entries' last minute added to the previous release's watch, if that is due."""
         if not self.config.entry.domains or record.return_watch is None:
             return record
-        # Imported here, because only the time after going back needs them.
+        # Imported here, because they are needed only after a rollback.
         from flightmode.model.web.entry_overview import PATH, EntryOverview
         from flightmode.parts.app.deploy.rules.previous_release import count_minute, is_minute_due
         from flightmode.parts.app.deploy.rules.release_comparison import has_other_cause
@@ -100,15 +101,15 @@ class ReleaseChecksDuty:
         overview = codec.from_data(EntryOverview, answer)
         return replace(record, return_watch=count_minute(record.return_watch, overview, wall_s))
 
-    def _may_go_back(self, activity: ClusterActivity) -> bool:
+    def _may_roll_back(self, activity: ClusterActivity) -> bool:
         from flightmode.parts.app.deploy.rules.release_comparison import is_rollback_automatic
 
         return is_rollback_automatic(self.config, is_flying=bool(activity.flying))
 
 
 async def _read_dependencies(context: DutyContext) -> Iterable[DependencyState]:
-    services = await context.reports.read_report(DependenciesReport, DEPENDENCIES_DUTY)
-    return () if services is None else services.list_fresh(context.wall_s)
+    report = await context.reports.read_report(DependenciesReport, DEPENDENCIES_DUTY)
+    return () if report is None else report.list_fresh(context.wall_s)
 
 
 def _advance_catch_up(record: ReleasesRecord, status: Status, context: DutyContext) -> ReleasesRecord:

@@ -15,12 +15,12 @@ from flightmode.parts.app.machines.lock_scripts import make_conductor_token
 _BUILD_SETTINGS: Final = ("build", "python_mirror")
 """A machine that catches up builds as the deploy did."""
 _SERVING_SETTINGS: Final = ("static", "health_path", "check_path", "start_s", "stop_s")
-"""For these it follows the deploy too, unless `provision` has changed them since."""
+"""It takes these from the deploy too, unless `provision` has changed them since."""
 _KEPT_SETTINGS: Final = (*_BUILD_SETTINGS, *_SERVING_SETTINGS)
 
 
 class ConductedMachines(DeployMachines):
-    """The machines of an order.  Each record goes to etcd first."""
+    """The machines of an order.  Each record of the deploys is written to etcd before they get their copies."""
 
     catch_up_advice = "The cluster gives a machine the release when it is back."
 
@@ -36,7 +36,7 @@ class ConductedMachines(DeployMachines):
         self._provisioned = provisioned
         self.token = make_conductor_token(session.revision)
         self.watch: ReleaseWatch | None = None
-        """It begins when its release has reached all machines."""
+        """The new release's watch, which is stored when the release has reached all machines."""
         self.layers: tuple[str, ...] = ()
         """The keys of the layers, if the order deploys an image."""
         self._session = session
@@ -62,12 +62,12 @@ class ConductedMachines(DeployMachines):
 
 
 def dump_serving_settings(config: Config) -> dict[str, Any]:
-    """Return those settings of [app] in which a later `provision` overrules a deploy."""
+    """Return the settings of [app] for which a later `provision` overrides a deploy."""
     return config.app.model_dump(mode="json", include=set(_SERVING_SETTINGS))
 
 
 def choose_catch_up_settings(record: ReleasesRecord, provisioned: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings of the last deploy that still hold for a machine that catches up."""
+    """Return the settings of the last deploy that still apply to a machine that catches up."""
     return {
         key: value
         for key, value in record.settings.items()

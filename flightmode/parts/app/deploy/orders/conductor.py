@@ -1,6 +1,6 @@
 """Carries out one order on a database node, through the machines' runners.
 
-All that a conductor knows is in etcd and on the machines.  So it may die at any step, and the next one continues.
+All of a conductor's state is in etcd and on the machines.  So it may die at any step, and the next one continues.
 """
 
 import time
@@ -52,7 +52,7 @@ OpenRunner = Callable[[str, Mapping[str, Any]], Awaitable[MachineLink]]
 
 @dataclass(slots=True)
 class Conductor:
-    """One start of an order."""
+    """One attempt to carry out an order."""
 
     cluster_dir: ClusterDir
     session: OrderSession
@@ -60,7 +60,7 @@ class Conductor:
     archives: Path
     """Where this node keeps the uploads."""
     keys: Sequence[str]
-    """The order keys, for the machines' copies of the record."""
+    """The keys that sign and verify the machines' copies of the record."""
 
     @property
     def _request(self) -> OrderRequest:
@@ -69,7 +69,7 @@ class Conductor:
     async def carry_out(self) -> DeployResult:
         """Carry out the order.  If a machine is lost on the way, try once more without it.
 
-        Raises what the commands over SSH raise.
+        Raises the same errors as a deploy or a rollback over SSH.
         """
         try:
             return await self._attempt(is_repeated=self.session.order.starts > 1)
@@ -104,7 +104,8 @@ class Conductor:
     def _needs_all_machines(self) -> bool:
         """Whether a machine that does not answer makes the order fail.
 
-        Only a person at a terminal can then add `--without`.  A deploy can wait for that, and a remedy can't.
+        Somebody must then repeat the command with `--without`.  A deploy can wait for that, and the owner can do it
+        for a rollback.  The other orders are repairs, which must not wait for a person.
         """
         request = self._request
         return request.kind is OrderKind.DEPLOY or (request.kind is OrderKind.ROLLBACK and bool(request.owner_files))
@@ -125,16 +126,18 @@ class Conductor:
             case OrderKind.ROLLBACK:
                 return await self._roll_back(change)
             case OrderKind.TRIAL:
-                return await self._try_going_back(change)
+                return await self._run_trial(change)
             case _:
                 return await self._restart(change)
+
+    # --------------------------------------------------------------------- deploy
 
     async def _deploy(self, change: ReleaseChange) -> DeployResult:
         machines = change.machines
         assert isinstance(machines, ConductedMachines)
         if self.session.seen:
-            await self._finish_taking_back(change)
-        await self._give_up_if_taken_back(machines)
+            await self._finish_rolling_back(change)
+        await self._give_up_if_rolled_back(machines)
         await self._give_up_if_machines_are_lost(machines)
         archive = self._read_archive()
         release = await change.choose_free_name(self._request.release, self._request.digest)
@@ -176,10 +179,10 @@ class Conductor:
             await self.session.update(lambda record: watch_return(record, watch, time.time()))
         return self.session.seen
 
-    async def _finish_taking_back(self, change: ReleaseChange) -> NoReturn:
-        """Take back a release that was found harmful before a machine was lost.  Raises ReleaseUnhealthy.
+    async def _finish_rolling_back(self, change: ReleaseChange) -> NoReturn:
+        """Roll back a release that was found harmful before a machine was lost.  Raises ReleaseUnhealthy.
 
-        The verdict stands, because nothing is left to compare with.
+        The earlier verdict is used, because no machine may be left to compare with.
         """
         good = change.machines.record.good
         with suppress(MachineLeftOut):
@@ -187,8 +190,8 @@ class Conductor:
         text = f"{self._request.release} fails for customers: {self.session.seen}"
         raise ReleaseUnhealthy(f"{text}\nThe machines that answer have {good} again. No migration was undone.")
 
-    async def _give_up_if_taken_back(self, machines: DeployMachines) -> None:
-        """Raise DeployUnfinished if this deploy has begun, and was taken back since.
+    async def _give_up_if_rolled_back(self, machines: DeployMachines) -> None:
+        """Raise DeployUnfinished if this deploy has begun, and was rolled back since.
 
         A rollback over SSH does that, and so may an earlier conductor that died before it wrote the outcome.
         """
@@ -240,22 +243,24 @@ class Conductor:
         read_image(archive)
         return archive
 
+    # --------------------------------------------------------------------- rollback and trial
+
     async def _roll_back(self, change: ReleaseChange) -> DeployResult:
         request = self._request
         wanted = change.machines.record.good
         release = change.choose_rollback_release(request.release or (wanted if request.gives_up else ""))
-        # A later conductor must not go back one more.
+        # Store the name, so that a later conductor doesn't go back a second release.
         await self.session.name_release(release)
         return await change.roll_back(release)
 
-    async def _try_going_back(self, change: ReleaseChange) -> DeployResult:
+    async def _run_trial(self, change: ReleaseChange) -> DeployResult:
         """Give one machine the previous release.  The others follow only if its customers do better."""
         watch = self.session.record.watch
         cluster = change.traffic.cluster
         if watch is None or cluster is None or change.machines.record.good not in (watch.release, watch.previous):
             raise NoEarlierRelease("another release runs by now, so none was rolled back", hint="flightmode status")
         if watch.verdict is not None:
-            self._keep_verdict(watch, watch.verdict, change.machines)
+            self._apply_earlier_verdict(watch, watch.verdict, change.machines)
         before = await _read_overview_and_sort_machines(cluster, change.machines, watch)
         judge = CustomerJudge(cluster, self.session.report, before)
 
@@ -267,22 +272,13 @@ class Conductor:
 
         return await change.roll_back(change.choose_rollback_release(watch.previous), find_objection)
 
-    def _keep_verdict(self, watch: ReleaseWatch, verdict: TrialVerdict, machines: DeployMachines) -> None:
-        """Raise ReleaseUnhealthy if an interrupted trial has gone forward again.  No machine goes back twice."""
+    def _apply_earlier_verdict(self, watch: ReleaseWatch, verdict: TrialVerdict, machines: DeployMachines) -> None:
+        """Raise ReleaseUnhealthy if an interrupted trial has rejected the previous release, and has already left it."""
         self.session.seen = verdict.seen
         if not verdict.is_better and all(machine.current != watch.previous for machine in machines.present):
             raise ReleaseUnhealthy(f"{watch.previous} does no better for customers: {verdict.seen}")
 
-    async def _close_unfinished_trial(self, machines: DeployMachines) -> None:
-        """End the change that a failed trial has left open, so that the machines can catch up without a person."""
-        record = self.session.record
-        if record.deploys is None or not has_unfinished_trial(record, record.deploys):
-            return
-        async with machines.hold_lock(CATCH_UP_HOLDER):
-            machines.refuse_disputed_record()
-            # A rollback over SSH may have ended it meanwhile.
-            if has_unfinished_trial(record, machines.record):
-                await machines.save_record(close_trial(record, machines.record))
+    # --------------------------------------------------------------------- restart and catch-up
 
     async def _restart(self, change: ReleaseChange) -> DeployResult:
         machines = change.machines
@@ -302,17 +298,28 @@ class Conductor:
             _refuse_switching_the_last_machine(machines)
         changed = await catch_up(cluster_dir, machines, CATCH_UP_HOLDER)
         # This is how the cluster learns of a rollback over SSH, and of the releases from before an upgrade.
-        # For its first record it must have seen all machines, because any of them may have the newest copy.
+        # Its first record needs all machines, because any of them may have the newest copy.
         if has_all or self.session.record.deploys is not None:
             await machines.publish_record()
         names = tuple(machines.present_names)
         return DeployResult(names, machines.record.good, restarted=tuple(changed))
 
+    async def _close_unfinished_trial(self, machines: DeployMachines) -> None:
+        """End the change that a failed trial has left open, so that the machines can catch up without a person."""
+        record = self.session.record
+        if record.deploys is None or not has_unfinished_trial(record, record.deploys):
+            return
+        async with machines.hold_lock(CATCH_UP_HOLDER):
+            machines.refuse_disputed_record()
+            # A rollback over SSH may have ended it meanwhile.
+            if has_unfinished_trial(record, machines.record):
+                await machines.save_record(close_trial(record, machines.record))
+
 
 def _refuse_switching_the_last_machine(machines: DeployMachines) -> None:
-    """Raise DeployUnfinished while machines serve, but none has the wanted release.
+    """Raise DeployUnfinished if machines are serving, but none of them has the wanted release.
 
-    If that release failed there, no machine would be left.
+    It is called while a machine doesn't answer.  If the release failed on the others, none would be left to serve.
     """
     record = machines.record
     serving = [machine for machine in machines.present if machine.current and machine.name not in record.drained]
@@ -324,8 +331,8 @@ def _refuse_switching_the_last_machine(machines: DeployMachines) -> None:
 async def _read_overview_and_sort_machines(
     cluster: ClusterClient, machines: DeployMachines, watch: ReleaseWatch | None = None
 ) -> EntryOverview:
-    """Return what customers get now.  Let a machine go first that has customers, because only they can judge."""
+    """Return the entries' overview.  Sort the machines so that the first one has customers, as a canary must."""
     overview = await fetch_overview(cluster, hurries=True)
-    order = order_by_customers(list(machines.seen), overview, watch)
-    machines.seen = {name: machines.seen[name] for name in order}
+    sorted_names = order_by_customers(list(machines.seen), overview, watch)
+    machines.seen = {name: machines.seen[name] for name in sorted_names}
     return overview

@@ -1,8 +1,8 @@
 """The duty `releases`: keeps one conductor running for the open order.
 
-Every database node runs this duty, and the order itself says whose turn it is.  A node takes it by
-writing its name and the next `starts`, and then rewrites a heartbeat while its conductor runs.  If
-that stops, another node takes the order.  Each node measures the silence on its own clock.
+Every database node runs this duty.  A node claims the order by writing its name into it and incrementing `starts`.
+It then rewrites a heartbeat key while its conductor runs.  If the heartbeat stops, another node claims the order.
+Each node measures that time on its own clock, so the clocks need not agree.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ _CLEAN_EVERY_S: Final = 600.0
 
 @dataclass(frozen=True, slots=True)
 class ConductorTiming:
-    """A conductor has ended before another node takes over: `alone_s` and `stop_s` are less than `takeover_s`."""
+    """`alone_s` plus `stop_s` is less than `takeover_s`, so a conductor has ended before another node takes over."""
 
     poll_s: float = 1.0
     heartbeat_s: float = 3.0
@@ -67,8 +67,8 @@ class ConductorDuty:
         self._clocks = clocks
         self._timing = timing or ConductorTiming()
         self._heartbeat_key = keys.releases_heartbeat(records.cluster)
-        self._last_sign: tuple[str, int, int] | None = None
-        self._last_sign_s = 0.0
+        self._last_sign_of_life: tuple[str, int, int] | None = None
+        self._last_sign_of_life_s = 0.0
         self._cleaned_s = -_CLEAN_EVERY_S
         self._ended_ids: deque[str] = deque(maxlen=100)
 
@@ -81,7 +81,7 @@ class ConductorDuty:
                 self._remember_ended(stored.value)
                 order = stored.value.order
                 if order is not None and await self._is_my_turn(order):
-                    await self._take_order(stored, order, changed)
+                    await self._claim_order(stored, order, changed)
                     continue
                 await self._delete_old_archives(order)
                 await _wait_for(changed, _IDLE_S if order is None else self._timing.poll_s)
@@ -91,18 +91,19 @@ class ConductorDuty:
         self._ended_ids.extend([order_id for order_id in ended_ids if order_id not in self._ended_ids])
 
     async def _is_my_turn(self, order: ReleaseOrder) -> bool:
+        """Whether the order is this node's, or is unclaimed and its archive is here, or has been abandoned."""
         lacks_archive = bool(order.holders) and self._me not in order.holders
-        if order.node == self._me or not (order.node or lacks_archive):
+        if order.node == self._me or (not order.node and not lacks_archive):
             return True
         heartbeat = (await self._records.store.read(self._heartbeat_key)).entries.get(self._heartbeat_key)
-        sign = (order.request.id, order.starts, 0 if heartbeat is None else heartbeat.mod_revision)
-        if sign != self._last_sign:
-            self._last_sign = sign
-            self._last_sign_s = self._clocks.now_s()
-        patience_s = self._timing.without_archive_s if lacks_archive else self._timing.takeover_s
-        return self._clocks.now_s() - self._last_sign_s > patience_s
+        sign_of_life = (order.request.id, order.starts, 0 if heartbeat is None else heartbeat.mod_revision)
+        if sign_of_life != self._last_sign_of_life:
+            self._last_sign_of_life = sign_of_life
+            self._last_sign_of_life_s = self._clocks.now_s()
+        takeover_s = self._timing.without_archive_s if lacks_archive else self._timing.takeover_s
+        return self._clocks.now_s() - self._last_sign_of_life_s > takeover_s
 
-    async def _take_order(
+    async def _claim_order(
         self, stored: StoredRecord[ReleasesRecord], order: ReleaseOrder, changed: asyncio.Event
     ) -> None:
         if obstacle := self._find_obstacle(order):
@@ -110,14 +111,15 @@ class ConductorDuty:
             failure = DeployUnfinished(obstacle, hint="journalctl -u flightmode-steward")
             await self._records.replace(stored, fail_order(stored.value, failure, self._clocks.wall_s()))
             return
-        taken = replace(order, starts=order.starts + 1, node=self._me)
-        taken_s = self._clocks.now_s()
-        if await self._records.replace(stored, replace(stored.value, order=taken)):
-            await self._run_conductor(taken, taken_s, changed)
+        claimed = replace(order, starts=order.starts + 1, node=self._me)
+        claimed_s = self._clocks.now_s()
+        if await self._records.replace(stored, replace(stored.value, order=claimed)):
+            await self._run_conductor(claimed, claimed_s, changed)
 
     def _find_obstacle(self, order: ReleaseOrder) -> str:
+        """Return why the order must be given up, or an empty text."""
         if order.request.id in self._ended_ids:
-            # A signature holds for a minute, in which the witness could write an older record again.
+            # A signature is valid for a minute, in which the witness could replay an older record.
             return "this order has ended before, so it was not carried out again"
         if order.starts >= MOST_STARTS:
             return (
@@ -126,7 +128,7 @@ class ConductorDuty:
             )
         return ""
 
-    async def _run_conductor(self, order: ReleaseOrder, taken_s: float, changed: asyncio.Event) -> None:
+    async def _run_conductor(self, order: ReleaseOrder, claimed_s: float, changed: asyncio.Event) -> None:
         order_id = order.request.id
         _log.info("starting a conductor", order=order_id, kind=order.request.kind, start=order.starts)
         try:
@@ -139,7 +141,7 @@ class ConductorDuty:
             exited = asyncio.create_task(process.wait())
             exited.add_done_callback(lambda _: changed.set())
             try:
-                await self._supervise(order, exited, taken_s, changed)
+                await self._supervise(order, exited, claimed_s, changed)
             finally:
                 await self._stop_process(process)
             _log.info("the conductor has ended", order=order_id, exit_status=process.returncode)
@@ -148,13 +150,13 @@ class ConductorDuty:
             if outcome.order.request.id == order_id and outcome.error is not None:
                 _log.warning("an order has failed", order=order_id, code=outcome.error.code, why=outcome.error.message)
         if _is_same_start(record.order, order):
-            # The cause may pass, such as a lack of memory.
+            # It has crashed.  Wait before the next start, because a cause such as a lack of memory may pass.
             await asyncio.sleep(self._timing.poll_s * order.starts)
 
     async def _supervise(
         self, order: ReleaseOrder, exited: asyncio.Task[int], heartbeat_s: float, changed: asyncio.Event
     ) -> None:
-        """Return when the conductor has exited, or must stop."""
+        """Write the heartbeat, until the conductor exits or must be stopped."""
         timing = self._timing
         while not exited.done():
             changed.clear()
@@ -198,10 +200,10 @@ class ConductorDuty:
             _log.warning("an old upload can't be deleted", why=str(failure))
 
 
-def _is_same_start(stored: ReleaseOrder | None, mine: ReleaseOrder) -> bool:
+def _is_same_start(stored: ReleaseOrder | None, claimed: ReleaseOrder) -> bool:
     if stored is None:
         return False
-    return (stored.request.id, stored.starts, stored.node) == (mine.request.id, mine.starts, mine.node)
+    return (stored.request.id, stored.starts, stored.node) == (claimed.request.id, claimed.starts, claimed.node)
 
 
 async def _wait_for(event: asyncio.Event, within_s: float) -> None:

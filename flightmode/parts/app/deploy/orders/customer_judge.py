@@ -1,4 +1,4 @@
-"""Watches customers' answers just after a switch, until `release_comparison` has a judgement."""
+"""Polls the entries just after a machine has switched, until `../rules/release_comparison.py` has a verdict."""
 
 import asyncio
 import time
@@ -13,27 +13,26 @@ from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.rules.release_comparison import SwitchObservation, is_database_well
 from flightmode.parts.entry.state.node_requests import POLL_S, fetch_overview
 
-__all__ = ["CustomerJudge", "TrialVerdict"]
-
 _ANNOUNCE_S: Final = 3.0
 
 _Judgement = Callable[[SwitchObservation, float], TrialVerdict | None]
 
 
 class CustomerJudge:
-    """Judges the switches of one order.  It raises no error: what it can't see is no evidence."""
+    """Judges the switches of one order.  It raises no error: a failed request is just no evidence."""
 
     def __init__(self, cluster: ClusterClient, report: Report, before: EntryOverview | None = None) -> None:
-        """`before` is from before the first switch.
+        """`before` is an overview from before the first switch.
 
-        Without it, the minute before each judgement serves, of which a slow switch leaves little.
+        Without it, the overview at the start of each judgement is used.  After a slow switch, little of its minute
+        is from before.
         """
         self._cluster = cluster
         self._report = report
         self._before = before
 
     async def find_harm(self, changed: Sequence[str], others: Sequence[str]) -> str:
-        """Return what was seen if the customers of `changed` clearly do worse with the new release, or else ""."""
+        """Describe the errors if the customers of `changed` clearly do worse with the new release.  Else empty."""
         verdict = await self._observe(changed, others, SwitchObservation.judge_deploy)
         if verdict is None or not verdict.seen or not await self._is_database_well():
             return ""
@@ -59,8 +58,8 @@ class CustomerJudge:
             elapsed_s = time.monotonic() - began_s
             if overview is not None:
                 observation.add_overview(overview, elapsed_s)
-            if (judgement := judge(observation, elapsed_s)) is not None:
-                return judgement
+            if (verdict := judge(observation, elapsed_s)) is not None:
+                return verdict
             if elapsed_s >= _ANNOUNCE_S and not is_announced:
                 self._report(f"comparing what customers get from {', '.join(changed)}")
                 is_announced = True

@@ -1,4 +1,4 @@
-"""Encodes a step for a machine's runner, and runs it there as root."""
+"""The steps that a runner accepts: the conductor encodes one as JSON, and the runner validates and runs it."""
 
 import asyncio
 import json
@@ -60,6 +60,21 @@ from flightmode.parts.app.release.static.steps import (
 from flightmode.parts.app.workers.steps import PauseWorkers, ResumeWorkers
 from flightmode.remote.port import RemoteCommandResult
 
+RUNNER_STEPS: Final[Mapping[str, type[MachineStep]]] = {
+    step.__name__: step
+    for step in (
+        *(AcquireLock, RenewLock, ReleaseLock, FindLeftoverStep),
+        *(Inspect, ReadLastPasswordChange, FindChangedFiles, SaveRecord),
+        *(HashArchives, SendArchive, ReceiveArchive, ForgetBuild, FreeDiskSpace, PruneReleases),
+        *(ListPythons, Build, SurveyWheels, ReadWheelSurvey, RequireBuildTools, InstallBuildTools),
+        *(MakeDirectories, PrepareImage, ListChunks, SendChunk, ReceiveChunk, UnpackImage),
+        *(ProbeRelease, Migrate),
+        *(RequireStaticSetting, CollectStaticFiles, TransferStaticFiles, InstallStaticCatalog, ReadEntrySettings),
+        *(CheckHealth, PauseWorkers, ResumeWorkers, Switch, StopApplication, RestartUnit),
+    )
+}
+"""Don't rename these classes: their names are sent to the runners, which may have another version of Flightmode."""
+
 REFUSED: Final = 126
 """The exit status of a step that has not run."""
 _ENVIRONMENT: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
@@ -97,40 +112,24 @@ async def execute_step(step: Mapping[str, Any], stdin: bytes | None, toml: Path 
         text = await asyncio.to_thread(toml.read_text)
         command = render_request(step, parse_config(text, base=toml.parent, name=str(toml)))
         return await _run_shell(command, stdin)
-    except ValidationError as wrong:
-        first = wrong.errors(include_url=False)[0]
-        why = f"{'.'.join(map(str, first['loc']))[:200]}: {first['msg']}"
-    except (ValueError, OSError, FlightmodeError) as wrong:
-        why = str(wrong)
-    return RemoteCommandResult(REFUSED, "", f"the runner refuses the step: {why}")
+    except ValidationError as failure:
+        first_error = failure.errors(include_url=False)[0]
+        reason = f"{'.'.join(map(str, first_error['loc']))[:200]}: {first_error['msg']}"
+    except (ValueError, OSError, FlightmodeError) as failure:
+        reason = str(failure)
+    return RemoteCommandResult(REFUSED, "", f"the runner refuses the step: {reason}")
 
 
 async def _run_shell(command: str, stdin: bytes | None) -> RemoteCommandResult:
-    """The command is in a file, because the kernel limits the length of an argument."""
+    """Run the command from a file, because the kernel limits the length of an argument."""
     with tempfile.NamedTemporaryFile("w", prefix="flightmode-step-") as script:
         script.write(command)
         script.flush()
         pipe = asyncio.subprocess.PIPE
-        source = pipe if stdin else asyncio.subprocess.DEVNULL
+        stdin_source = pipe if stdin else asyncio.subprocess.DEVNULL
         process = await asyncio.create_subprocess_exec(
-            "/bin/sh", script.name, stdin=source, stdout=pipe, stderr=pipe, cwd="/", env=_ENVIRONMENT
+            "/bin/sh", script.name, stdin=stdin_source, stdout=pipe, stderr=pipe, cwd="/", env=_ENVIRONMENT
         )
         out, err = await process.communicate(stdin or None)
         status = await process.wait()
     return RemoteCommandResult(status, out.decode(errors="replace"), err.decode(errors="replace"))
-
-
-RUNNER_STEPS: Final[Mapping[str, type[MachineStep]]] = {
-    step.__name__: step
-    for step in (
-        *(AcquireLock, RenewLock, ReleaseLock, FindLeftoverStep),
-        *(Inspect, ReadLastPasswordChange, FindChangedFiles, SaveRecord),
-        *(HashArchives, SendArchive, ReceiveArchive, ForgetBuild, FreeDiskSpace, PruneReleases),
-        *(ListPythons, Build, SurveyWheels, ReadWheelSurvey, RequireBuildTools, InstallBuildTools),
-        *(MakeDirectories, PrepareImage, ListChunks, SendChunk, ReceiveChunk, UnpackImage),
-        *(ProbeRelease, Migrate),
-        *(RequireStaticSetting, CollectStaticFiles, TransferStaticFiles, InstallStaticCatalog, ReadEntrySettings),
-        *(CheckHealth, PauseWorkers, ResumeWorkers, Switch, StopApplication, RestartUnit),
-    )
-}
-"""All that a runner does.  The names cross the network, between neighbouring versions too, so keep them."""

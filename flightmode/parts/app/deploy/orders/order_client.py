@@ -1,6 +1,6 @@
-"""Gives the cluster an order for a release, and watches it.
+"""Submits an order to the cluster, and watches it.
 
-The cluster does all the work.  So nothing here has to be undone if the command is killed.
+The cluster does all the work, so nothing has to be undone if the command is killed.
 """
 
 import asyncio
@@ -41,11 +41,11 @@ from flightmode.store import codec
 
 POLL_S: Final = 0.2
 ACCEPT_S: Final = 15.0
-"""How long an order is offered again.  That outlasts an election in etcd."""
+"""How long the submission of an order is retried.  That outlasts an election in etcd."""
 BEGIN_S: Final = 60.0
 """How long an order may wait for its first conductor."""
 SILENT_S: Final = 300.0
-"""How long all nodes may stay silent about an order."""
+"""How long the command waits while no node reports on the order."""
 RENEW_S: Final = 900.0
 """How often an upload renews its earlier chunks.  Well below `KEPT_S` of `store/archives.py`."""
 _LONG_POLL_S: Final = 15.0
@@ -53,7 +53,7 @@ _GOES_ON: Final = "The cluster goes on without this command. To watch again, typ
 
 
 class OrderClient:
-    """The release routes of any database node that answers."""
+    """A client for /releases, which uses any database node that answers."""
 
     def __init__(self, cluster: ClusterClient, report: Report, orderer: Orderer, nodes: Sequence[str] = ()) -> None:
         """`nodes` are the database nodes.  The default is all that `cluster` knows."""
@@ -63,11 +63,11 @@ class OrderClient:
         self._nodes = list(nodes or cluster.nodes)
         self._answering = list[str]()
         self.record = ReleasesRecord()
-        """As it was last read."""
+        """The cluster's record, as it was last read."""
         self.may_be_ordered = False
         """Whether the cluster may have the order that `carry_out` was asked for."""
         self.is_conducted = False
-        """Whether it is known to have it, and may be carrying it out.  If not, a rollback can use SSH."""
+        """Whether the cluster has accepted that order and may be carrying it out.  If not, a rollback can use SSH."""
 
     async def find_nodes_without_orders(self) -> list[str]:
         """Return the database nodes that have no [app] yet.
@@ -100,12 +100,12 @@ class OrderClient:
         return settings, architecture
 
     async def carry_out(self, request: OrderRequest, packed: PackedRelease | None = None) -> OrderOutcome:
-        """Give the order, or join the same one if it is open, and watch it to its end.
+        """Submit the order, unless the same one is open, and watch it to its end.
 
         Raises the cluster's refusal, DeployBusy or DeployOutcomeUnknown.
         """
         try:
-            order_id = await self._place(request, packed)
+            order_id = await self._submit_or_join(request, packed)
             self.is_conducted = True
             return await self._watch(order_id)
         except asyncio.CancelledError:
@@ -113,11 +113,11 @@ class OrderClient:
                 self._report(Caution(_GOES_ON))
             raise
 
-    async def _place(self, request: OrderRequest, packed: PackedRelease | None) -> str:
+    async def _submit_or_join(self, request: OrderRequest, packed: PackedRelease | None) -> str:
         """Return the id of the order to watch."""
         while (order := self.record.order) is None or gives_way(order, request, self._orderer):
             try:
-                await self._offer(request, packed)
+                await self._submit(request, packed)
             except DeployBusy:
                 # Another order came first.
                 await asyncio.sleep(POLL_S)
@@ -130,8 +130,8 @@ class OrderClient:
         self._report(f"Watching {describe_order(order)}.")
         return order.request.id
 
-    async def _offer(self, request: OrderRequest, packed: PackedRelease | None) -> None:
-        """Post the order until a node takes it.  Its id makes a repetition harmless."""
+    async def _submit(self, request: OrderRequest, packed: PackedRelease | None) -> None:
+        """Upload the release, and post the order until a node accepts it.  Its id makes a retry harmless."""
         body = codec.to_data(request)
         if packed is not None:
             body["holders"] = await self._upload(packed)
@@ -149,7 +149,7 @@ class OrderClient:
                 if isinstance(failure, DeployBusy) or not (is_transient or is_in_doubt):
                     raise
                 failures[node] = failure
-                self._ask_last(node)
+                self._move_to_end(node)
             else:
                 return
         cause = self._cluster.all_failed_error(list(failures.values()))
@@ -174,47 +174,47 @@ class OrderClient:
     ) -> Sequence[str]:
         """Return the nodes that have all chunks.
 
-        A node deletes an upload after an hour.  So a slow upload offers the earlier chunks again, at one request each.
+        A node deletes an upload after an hour.  So a slow upload renews the earlier chunks, with one request each.
         """
         renewed_s = time.monotonic()
         for position, newest in enumerate(digests):
-            is_due = time.monotonic() - renewed_s >= RENEW_S
-            for digest in digests[: position + 1] if is_due else [newest]:
+            is_renewal_due = time.monotonic() - renewed_s >= RENEW_S
+            for digest in digests[: position + 1] if is_renewal_due else [newest]:
                 chunk = await asyncio.to_thread(read_chunk, digest)
                 holders = await ArchiveUpload(self._cluster, chunk, self._report).send_to(holders)
-            if is_due:
+            if is_renewal_due:
                 renewed_s = time.monotonic()
         return holders
 
     async def _watch(self, order_id: str) -> OrderOutcome:
         """Report each line once, and return the outcome.  Raises DeployOutcomeUnknown."""
-        shown = 0
-        unbegun_s = 0.0
+        shown_lines = 0
+        unclaimed_s = 0.0
         while True:
-            overview, waited_s = await self._wait_for_news(order_id, shown)
+            overview, waited_s = await self._wait_for_news(order_id, shown_lines)
             if overview.progress.order_id == order_id:
-                for line in overview.progress.lines[shown:]:
+                for line in overview.progress.lines[shown_lines:]:
                     text = escape_unprintable(line.text, keep="\n")
                     self._report(Caution(text) if line.is_caution else text)
-                    shown += 1
+                    shown_lines += 1
             if outcome := find_outcome(overview.record, order_id):
                 return outcome
             if overview.record.order is not None and overview.record.order.starts == 0:
-                unbegun_s += waited_s + POLL_S
-            if unbegun_s >= BEGIN_S:
+                unclaimed_s += waited_s + POLL_S
+            if unclaimed_s >= BEGIN_S:
                 self.is_conducted = False
                 text = f"no database node has begun the order within {humanize_duration(BEGIN_S)}"
                 text += ", so its outcome is unknown.\nIt stays open, and a steward may still carry it out."
                 raise DeployOutcomeUnknown(text, hint="flightmode status")
             await asyncio.sleep(POLL_S)
 
-    async def _wait_for_news(self, order_id: str, shown: int) -> tuple[ReleasesOverview, float]:
+    async def _wait_for_news(self, order_id: str, shown_lines: int) -> tuple[ReleasesOverview, float]:
         """Return an overview that has the order, and how long its request took.  Raises DeployOutcomeUnknown."""
         cause = ""
         async for _ in Poll(SILENT_S, POLL_S):
             asked_s = time.monotonic()
             try:
-                overview = await self._fetch_overview(f"{PATH}?order={order_id}&after={shown}")
+                overview = await self._fetch_overview(f"{PATH}?order={order_id}&after={shown_lines}")
             except FlightmodeError as failure:
                 if not cause:
                     self._report(Caution("No node reports on the order at the moment. Trying again."))
@@ -243,7 +243,7 @@ class OrderClient:
                 if answer.status == 200:
                     return answer.body
                 failures.append(error_from_response(answer))
-            self._ask_last(node)
+            self._move_to_end(node)
         raise self._cluster.all_failed_error(failures)
 
     async def _get_or_error(self, node: str, path: str = PATH) -> NodeResponse | FlightmodeError:
@@ -252,7 +252,8 @@ class OrderClient:
         except FlightmodeError as failure:
             return failure
 
-    def _ask_last(self, node: str) -> None:
+    def _move_to_end(self, node: str) -> None:
+        """Ask this node last from now on, because a request to it has failed."""
         self._nodes.remove(node)
         self._nodes.append(node)
 
@@ -264,7 +265,7 @@ def _may_have_arrived(failure: FlightmodeError) -> bool:
 def is_same_order(open_request: OrderRequest, request: OrderRequest) -> bool:
     """Whether the open order does what is asked for.
 
-    Any open rollback does.  Just before its end, the record already names the next older release as the way back.
+    Any open rollback does, whatever its release.  Just before it ends, a new request would name the next older one.
     """
     if open_request.kind is not request.kind:
         return False
@@ -277,14 +278,14 @@ def is_same_order(open_request: OrderRequest, request: OrderRequest) -> bool:
 def describe_order(order: ReleaseOrder) -> str:
     """Say what an order does, and whose it is."""
     request = order.request
-    what = {
+    description = {
         OrderKind.DEPLOY: f"the deploy of {request.release}",
         OrderKind.ROLLBACK: f"the rollback to {request.release or 'the previous release'}",
         OrderKind.RESTART: f"the restart of {request.process}",
         OrderKind.CATCH_UP: "the catch-up of a machine",
         OrderKind.TRIAL: "the trial of the previous release",
     }[request.kind]
-    return escape_unprintable(f"{what} (ordered by {order.by})")
+    return escape_unprintable(f"{description} (ordered by {order.by})")
 
 
 def find_outcome(record: ReleasesRecord, order_id: str) -> OrderOutcome | None:
@@ -293,7 +294,7 @@ def find_outcome(record: ReleasesRecord, order_id: str) -> OrderOutcome | None:
 
 
 def require_result(outcome: OrderOutcome) -> DeployResult:
-    """Return the result, or raise the error as the class that the conductor has raised."""
+    """Return the result, or raise the order's error with its original class."""
     if outcome.error is not None:
         error = outcome.error
         failure = error_from_code(error.code, error.message, escape_unprintable(error.hint))

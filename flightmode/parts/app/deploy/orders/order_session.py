@@ -1,4 +1,7 @@
-"""A conductor's hold on its order: it writes the progress, the record and the outcome to etcd."""
+"""Writes an order's progress, its changes to the record, and its outcome to etcd.
+
+`OrderSession` does the writing.  `ConductedMachines` passes it each record of the deploys that a rollout saves.
+"""
 
 import asyncio
 import time
@@ -39,7 +42,7 @@ class Superseded(Exception):
 
 
 class OrderSession:
-    """Every write checks that the order is still this conductor's, and raises Superseded if it is not."""
+    """One conductor's access to its order.  Each change of the record raises Superseded if it has lost the order."""
 
     def __init__(self, records: ReleaseRecords, stored: StoredRecord[ReleasesRecord]) -> None:
         assert stored.value.order is not None
@@ -47,7 +50,7 @@ class OrderSession:
         self.order: ReleaseOrder = stored.value.order
         self.revision = stored.revision
         self.seen = ""
-        """What customers got, for the outcome."""
+        """What a comparison of the customers' errors has found, for the outcome."""
         self._records = records
         self._lines: list[ProgressLine] = []
         self._has_news = asyncio.Event()
@@ -65,9 +68,9 @@ class OrderSession:
 
         Raises StoreError or NodeUnreachable without an outcome, because another conductor can then continue.
         """
-        earlier = await self._records.read_progress()
-        if earlier.order_id == self.order.request.id:
-            self._lines = list(earlier.lines)
+        earlier_progress = await self._records.read_progress()
+        if earlier_progress.order_id == self.order.request.id:
+            self._lines = list(earlier_progress.lines)
         if self.order.starts > 1:
             self.report(Caution(f"The order was interrupted, and {self.order.node} continues it."))
         writer = asyncio.create_task(self._keep_writing_progress())
@@ -76,7 +79,7 @@ class OrderSession:
         finally:
             writer.cancel()
             await asyncio.wait([writer])
-        # The command that watches stops at the outcome, so all lines come first.
+        # The watching command stops at the outcome, so the progress must be complete before that.
         await self._write_progress()
         await self.update(lambda record: end_order(record, outcome))
 
@@ -91,12 +94,12 @@ class OrderSession:
         return OrderOutcome(self.order, time.time(), result=result, seen=self.seen)
 
     async def name_release(self, release: str) -> None:
-        """Write into the order which release it is about."""
+        """Store the order's release, once the conductor has chosen it."""
         self.order = replace(self.order, request=replace(self.order.request, release=release))
         await self.update(lambda record: replace(record, order=self.order))
 
     async def update(self, change: Callable[[ReleasesRecord], ReleasesRecord]) -> None:
-        """Change the record.  Raises StoreError if etcd stays away."""
+        """Change the record.  Raises Superseded, or StoreError if etcd doesn't answer in time."""
 
         def change_own(record: ReleasesRecord) -> ReleasesRecord:
             order = record.order
@@ -108,10 +111,10 @@ class OrderSession:
             try:
                 self.record = (await self._records.update(change_own)).value
             except StoreError as failure:
-                silence = failure
+                last_failure = failure
             else:
                 return
-        raise silence
+        raise last_failure
 
     async def _keep_writing_progress(self) -> None:
         while True:
@@ -122,8 +125,8 @@ class OrderSession:
     async def _write_progress(self) -> None:
         try:
             await self._records.write_progress(OrderProgress(self.order.request.id, tuple(self._lines)))
-        except StoreError as silence:
-            _log.info("the progress goes with the next line", why=silence.message)
+        except StoreError as failure:
+            _log.info("the progress goes with the next line", why=failure.message)
 
 
 def _shorten(message: str) -> str:

@@ -1,4 +1,4 @@
-"""`flightmode deploy` and `flightmode rollback` as orders to the cluster, and when they use SSH instead.
+"""`flightmode deploy` and `flightmode rollback`: they give the cluster an order, or else fall back to SSH.
 
 A repeated rollback must not go back a second release.  So a rollback names its release whenever the
 record knows it, and a rollback to the release that is already the good one does nothing.  The owner's
@@ -29,6 +29,7 @@ from flightmode.errors import (
 )
 from flightmode.model.app.releases import (
     LARGEST_ARCHIVE_BYTES,
+    PACKING_SETTINGS,
     RELEASE_SETTINGS,
     DeployResult,
     OrderKind,
@@ -52,9 +53,7 @@ from flightmode.pki.private_files import write_private
 from flightmode.store import codec
 
 UNSEEN_ROLLBACK: Final = "unseen-rollback.json"
-"""Its name in the cluster's directory."""
-_PACKING_SETTINGS: Final = ("build", "migrate", "database", "python_packages", "frontend", "command", "image")
-"""The keys of [app] that packing a release reads."""
+"""The file in the cluster's directory that has the `UnseenRollback`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,23 +82,23 @@ class OwnerOrders:
     during_flight: bool = False
 
     async def deploy_commit(self, packed: PackedRelease, *, despite_findings: bool = False) -> DeployResult:
-        """Deploy a commit."""
+        """Deploy a commit by an order, or over SSH if the cluster can't take one."""
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)
             try:
                 lacking = await client.find_nodes_without_orders()
-            except TRANSIENT_ERRORS as silence:
-                # Without a web entry nothing is drained, so a deploy has never needed the nodes.
+            except TRANSIENT_ERRORS as failure:
+                # Without a web entry nothing is drained, so a deploy over SSH doesn't need the nodes.
                 if self.deployer.cluster_dir.config.entry.domains:
                     raise NodeUnreachable(
                         "the cluster takes no order. Repair the nodes first, or go back one "
-                        f"release with `flightmode rollback`, which works without them.\nCause: {silence.message}",
-                        hint=silence.hint_text,
+                        f"release with `flightmode rollback`, which works without them.\nCause: {failure.message}",
+                        hint=failure.hint_text,
                         changed_nothing=True,
-                    ) from silence
-                obstacle = silence.message
+                    ) from failure
+                obstacle = failure.message
             else:
-                obstacle = _describe_lacking(lacking) if lacking else _describe_excess(packed)
+                obstacle = _describe_nodes_without_orders(lacking) if lacking else _describe_oversized_archive(packed)
             if obstacle:
                 self.deployer.report(f"Using SSH: {obstacle}")
                 result = await self.deployer.deploy_commit(packed, despite_findings=despite_findings)
@@ -109,7 +108,7 @@ class OwnerOrders:
         return result
 
     async def rollback(self) -> DeployResult:
-        """Go back one release.  If the cluster can't do that, this computer does."""
+        """Go back one release, by an order, or over SSH if the cluster can't carry one out."""
         self.deployer.refuse_without_app()
         unseen = self._read_unseen_rollback()
         async with AsyncExitStack() as stack:
@@ -121,7 +120,7 @@ class OwnerOrders:
             else:
                 if not lacking:
                     return await self._order_rollback(client, unseen)
-                cause = _describe_lacking(lacking)
+                cause = _describe_nodes_without_orders(lacking)
         if unseen.order_id and not unseen.release:
             self._forget_rollback()
             raise DeployOutcomeUnknown(
@@ -137,18 +136,18 @@ class OwnerOrders:
             client = await self._open_client(stack)
             try:
                 if lacking := await client.find_nodes_without_orders():
-                    text = f"{_describe_lacking(lacking)}, so no image can be deployed."
+                    text = f"{_describe_nodes_without_orders(lacking)}, so no image can be deployed."
                     raise RequestRefused(
                         f"{text}\nUpgrade or provision the cluster.", hint="flightmode upgrade", changed_nothing=True
                     )
                 _, architecture = await client.fetch_packing_settings()
-            except TRANSIENT_ERRORS as silence:
+            except TRANSIENT_ERRORS as failure:
                 raise NodeUnreachable(
                     "no node tells its architecture, which the image must fit. Repair the nodes, "
-                    f"or set `app.image.platform`.\nCause: {silence.message}",
-                    hint=silence.hint_text,
+                    f"or set `app.image.platform`.\nCause: {failure.message}",
+                    hint=failure.hint_text,
                     changed_nothing=True,
-                ) from silence
+                ) from failure
         return architecture
 
     async def _open_client(self, stack: AsyncExitStack) -> OrderClient:
@@ -161,7 +160,7 @@ class OwnerOrders:
     async def _order_deploy(
         self, client: OrderClient, packed: PackedRelease, *, despite_findings: bool
     ) -> DeployResult:
-        # A new cluster can't know that the site has served on an earlier one.
+        # No finding may stop the recovery of a site that has served before, and a new cluster can't know that it has.
         was_seen_serving = self.deployer.cluster_dir.restore_marker.exists() or self._open_digests().has_served()
         deploys = client.record.deploys
         is_recovery = was_seen_serving and not (deploys and deploys.good)
@@ -173,44 +172,56 @@ class OwnerOrders:
         return require_result(await self._carry_out(client, request, packed))
 
     async def _order_rollback(self, client: OrderClient, unseen: UnseenRollback) -> DeployResult:
+        """Remember the rollback on this computer, order it, and use SSH if the cluster stops answering."""
         release = _find_previous_release(client.record)
         if reached := _find_reached_release(unseen, client.record):
             release = reached
             text = f"The cluster has gone back to {release} since your last `rollback`, so this goes no further."
             self.deployer.report(Caution(f"{text} To go back one more release, repeat the command."))
         request = self._build_request(OrderKind.ROLLBACK, release)
-        order = client.record.order
-        watched = request
-        if order is not None and gives_way(order, request, Orderer.OWNER):
-            request = watched = aim_rollback(client.record, request)
+        open_order = client.record.order
+        watched_request = request
+        if open_order is not None and gives_way(open_order, request, Orderer.OWNER):
+            request = aim_rollback(client.record, request)
+            watched_request = request
             release = request.release
-            self._warn_of_giving_up(order)
-        elif order is not None and order.request.kind is OrderKind.ROLLBACK:
-            watched = order.request
-        self._remember_rollback(UnseenRollback(watched.id, watched.release))
+            self._warn_of_giving_up(open_order)
+        elif open_order is not None and open_order.request.kind is OrderKind.ROLLBACK:
+            watched_request = open_order.request
+        self._remember_rollback(UnseenRollback(watched_request.id, watched_request.release))
         try:
             outcome = await self._carry_out(client, request)
         except FlightmodeError as failure:
             if not release and not client.may_be_ordered:
                 self._forget_rollback()
-            is_silence = isinstance(failure, (*TRANSIENT_ERRORS, DeployOutcomeUnknown))
+            is_unanswered = isinstance(failure, (*TRANSIENT_ERRORS, DeployOutcomeUnknown))
             # Without the release's name, SSH and the order could each go back one release.
-            if not is_silence or client.is_conducted or (not release and (client.may_be_ordered or request.gives_up)):
+            may_go_too_far = not release and (client.may_be_ordered or request.gives_up)
+            if not is_unanswered or client.is_conducted or may_go_too_far:
                 raise
             return await self._roll_back_by_ssh(release, failure.message)
-        ordered = outcome.order.request
+        return await self._finish_rollback(outcome, client.record)
+
+    async def _finish_rollback(self, outcome: OrderOutcome, record: ReleasesRecord) -> DeployResult:
+        """Return the result or raise the error, but use SSH if a runner did not answer.
+
+        The rollback stays remembered wherever the user may repeat the command, which must then go no further.
+        """
+        request = outcome.order.request
         error = outcome.error
-        lacks_machine = error is not None and error.code in (MachineLeftOut.code, HostUnreachable.code)
-        if error is not None and ordered.gives_up and not (lacks_machine and ordered.release):
-            # The command may be repeated, and must still go no further.
-            return require_result(outcome)
-        if error is None or not lacks_machine:
+        if error is None:
             self._forget_rollback()
-        elif not _is_settled_at(client.record, ordered.release):
+            return require_result(outcome)
+        lacks_machine = error.code in (MachineLeftOut.code, HostUnreachable.code)
+        if request.gives_up and not (lacks_machine and request.release):
+            return require_result(outcome)
+        if not lacks_machine:
+            self._forget_rollback()
+        elif not _is_settled_at(record, request.release):
             # A machine's runner does not answer, and nothing was changed.
-            return await self._roll_back_by_ssh(ordered.release, error.message.partition("\n")[0])
-        elif ordered.without:
-            # This error is how such a rollback ends.  Any other invites the user to repeat the command.
+            return await self._roll_back_by_ssh(request.release, error.message.partition("\n")[0])
+        elif request.without:
+            # A rollback with --without ends with this error even if it has worked.
             self._forget_rollback()
         return require_result(outcome)
 
@@ -219,9 +230,9 @@ class OwnerOrders:
             return
         text = f"Giving up {describe_order(order)}."
         if order.request.kind is OrderKind.DEPLOY:
-            at = self.deployer.cluster_dir.config.app.instance
+            instance = self.deployer.cluster_dir.config.app.instance
             text += " The rollback waits for a running build or migration. To end that, type this on its machine:"
-            text += f" `systemctl stop {at.build_unit} {at.migrate_unit}`"
+            text += f" `systemctl stop {instance.build_unit} {instance.migrate_unit}`"
         self.deployer.report(Caution(text))
 
     async def _roll_back_by_ssh(self, release: str, cause: str) -> DeployResult:
@@ -292,18 +303,18 @@ class CiOrders:
         """Ask a node how to pack a release."""
         async with AsyncExitStack() as stack:
             settings, architecture = await (await self._open_client(stack)).fetch_packing_settings()
-        known = {key: settings[key] for key in _PACKING_SETTINGS if key in settings}
+        packing_settings = {key: settings[key] for key in PACKING_SETTINGS if key in settings}
         try:
-            # Only from JSON does a list count as a tuple.
-            return ClusterPacking(Application.model_validate_json(json.dumps(known)), architecture)
-        except ValidationError as wrong:
-            key = ".".join(map(str, wrong.errors()[0]["loc"]))
+            # Through JSON, because otherwise pydantic doesn't accept a list for a tuple.
+            return ClusterPacking(Application.model_validate_json(json.dumps(packing_settings)), architecture)
+        except ValidationError as failure:
+            key = ".".join(map(str, failure.errors()[0]["loc"]))
             text = f"this Flightmode can't read the cluster's app.{key}. Install the cluster's release of it in CI"
             raise RequestRefused(text, hint="flightmode --version") from None
 
     async def deploy_commit(self, packed: PackedRelease, *, despite_findings: bool = False) -> DeployResult:
-        """Deploy a commit."""
-        if excess := _describe_excess(packed):
+        """Deploy a commit by an order."""
+        if excess := _describe_oversized_archive(packed):
             text = f"{excess}. Nothing was uploaded.\nMark large files as export-ignore in .gitattributes, "
             raise ProjectUnfit(f"{text}or deploy from the computer that has the cluster's directory.")
         request = replace(
@@ -316,7 +327,7 @@ class CiOrders:
             return require_result(await client.carry_out(request, packed))
 
     async def rollback(self) -> DeployResult:
-        """Go back one release, but never twice in a row: a job that is run again remembers nothing."""
+        """Go back one release, but never twice in a row, because a CI job that is run again has no memory."""
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)
             request = self._build_request(OrderKind.ROLLBACK, self._choose_rollback_release(client.record))
@@ -328,8 +339,8 @@ class CiOrders:
         will_join = record.order is not None and record.order.request.kind is OrderKind.ROLLBACK
         if deploys is None or will_join or deploys.target or record.deployed in (None, deploys.good):
             return _find_previous_release(record)
-        ways_back = (OrderKind.ROLLBACK, OrderKind.TRIAL)
-        results = [outcome.result for outcome in record.outcomes if outcome.order.request.kind in ways_back]
+        rollback_kinds = (OrderKind.ROLLBACK, OrderKind.TRIAL)
+        results = [outcome.result for outcome in record.outcomes if outcome.order.request.kind in rollback_kinds]
         advice = "You can deploy any commit with --commit."
         if all(result is None or result.release != deploys.good for result in results):
             text = f"CI goes back only from the release of the cluster's last deploy, and that is not {deploys.good}."
@@ -340,7 +351,7 @@ class CiOrders:
     async def _open_client(self, stack: AsyncExitStack) -> OrderClient:
         client = OrderClient(await stack.enter_async_context(self.access.open_client()), self.report, Orderer.CI)
         if lacking := await client.find_nodes_without_orders():
-            text = f"{_describe_lacking(lacking)}, and {SECRET_VARIABLE} gives no SSH."
+            text = f"{_describe_nodes_without_orders(lacking)}, and {SECRET_VARIABLE} gives no SSH."
             text += "\nUpgrade or provision the cluster from the computer that has its directory."
             raise RequestRefused(text, hint="flightmode upgrade", changed_nothing=True)
         return client
@@ -349,11 +360,11 @@ class CiOrders:
         return OrderRequest(secrets.token_hex(8), kind, release, without=self.without, during_flight=self.during_flight)
 
 
-def _describe_lacking(nodes: Sequence[str]) -> str:
+def _describe_nodes_without_orders(nodes: Sequence[str]) -> str:
     return f"this release of Flightmode, or [app], is not yet on {' and '.join(nodes)}"
 
 
-def _describe_excess(packed: PackedRelease) -> str:
+def _describe_oversized_archive(packed: PackedRelease) -> str:
     """Say why the cluster can't take this archive.  Empty if it can."""
     if len(packed.archive) <= LARGEST_ARCHIVE_BYTES:
         return ""
