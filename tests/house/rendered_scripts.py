@@ -32,7 +32,7 @@ from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
 from flightmode.parts.app.release.check.steps import run_probe
 from flightmode.parts.app.release.image import steps as image_scripts
 from flightmode.parts.app.release.source import install_scripts
-from flightmode.parts.app.release.source.steps import build_release, distrust_builds, survey_wheels
+from flightmode.parts.app.release.source.steps import Build, ListPythons, SurveyWheels, distrust_builds
 from flightmode.parts.drills.disaster import provision_steps, spare_checks
 from flightmode.parts.entry.drain.leaving_machines import _LOOK
 from flightmode.parts.entry.haproxy.provision.nginx_unit import render_nginx_unit
@@ -191,9 +191,9 @@ def _render_deploy(config: Config) -> Iterator[str]:
         for each in plans[:3]
     ]
     steps = (
-        *(build_release(config, RELEASE, plan) for plan in (None, *plans)),
-        survey_wheels(config, RELEASE, replace(plans[0], needs_old_setuptools=True)),
-        install_scripts.list_pythons({"live": at.current_link}),
+        *(Build(RELEASE, plan).render_change(config) for plan in (None, *plans)),
+        SurveyWheels(RELEASE, replace(plans[0], needs_old_setuptools=True)).render_change(config),
+        ListPythons(RELEASE).render(config, _TOKEN),
         render_quiet_rename("/etc/flightmode/flightmode.toml", "0" * 64, "/etc/flightmode/app-edited"),
         install_scripts.HAS_BUILD_TOOLS,
         install_scripts.INSTALL_BUILD_TOOLS,

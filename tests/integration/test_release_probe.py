@@ -20,7 +20,8 @@ from bench.harness.ports import free_port
 from flightmode.parts.app.release.archive import IMAGE_FILE
 from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
+from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe
 from tests.integration.adopt_setup import run
 from tests.integration.server_dirs import room

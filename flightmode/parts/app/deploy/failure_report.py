@@ -15,8 +15,8 @@ from flightmode.parts.app.machines.state import AssetProblem
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation, explain_build, explain_migration
 from flightmode.parts.app.release.archive import list_paths
 from flightmode.parts.app.release.builder import ReleaseBuilder
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.check.rules.named_variables import advise_on_named_variables
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
 from flightmode.shell_template import sh
 
 _SHOWN_LINES: Final = 20

@@ -7,7 +7,7 @@ from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.state import AssetProblem, Problem
 from flightmode.parts.app.release.check.check_release import parse_asset_finding, read_running_faults
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding, has_new_fault
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, has_new_fault
 
 
 @dataclass(slots=True)

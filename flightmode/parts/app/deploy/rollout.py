@@ -28,7 +28,7 @@ from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ReadChunk
 from flightmode.parts.app.release.static.distribute import StaticFiles
 from flightmode.parts.app.release.stored_archives import fetch_archive, find_other_builds, forget_builds

@@ -24,14 +24,29 @@ from flightmode.model.app.image_release import (
 from flightmode.parts.app.project.rules.build_plan import BuildPlan
 from flightmode.store import codec
 
-_PLAN: Final = ".flightmode-build.json"
+_PLAN_FILE: Final = ".flightmode-build.json"
 """The first file.  A machine that is added later builds by it, whatever has changed since."""
 IMAGE_FILE: Final = ".flightmode-image.json"
 """The only file of an image's archive."""
-_PLAN_BYTES: Final = 2**20
+_FIRST_FILE_BYTES: Final = 2**20
 _DIGEST: Final = re.compile("[0-9a-f]{64}")
 _LISTED_BYTES: Final = 32 * 2**20
-_DAMAGED: Final = (tarfile.TarError, zlib.error, ValueError, OverflowError, RecursionError)
+_DAMAGE_ERRORS: Final = (tarfile.TarError, zlib.error, ValueError, OverflowError, RecursionError)
+
+
+@dataclass(frozen=True, slots=True)
+class PackedRelease:
+    """A project, ready to be sent."""
+
+    release: str
+    """The commit's first digits, and a hash of what else decides what a deploy does."""
+    commit: str
+    subject: str
+    archive: bytes = field(repr=False)
+    """A compressed tar."""
+    caution: str = ""
+    read_chunk: Callable[[str], bytes] | None = field(default=None, repr=False)
+    """For an image: returns the chunk of a layer that has this digest."""
 
 
 def write_archive(
@@ -39,35 +54,38 @@ def write_archive(
 ) -> bytes:
     """Return the compressed archive.
 
-    `files` take the place of the commit's `folder`, and `edited` that of single files.
+    `tar` is the commit.  The front end's `files` replace its `folder`, and `edited` replaces single files.
     """
-    written = io.BytesIO()
+    buffer = io.BytesIO()
     with (
         tarfile.open(fileobj=io.BytesIO(tar)) as source,
-        gzip.GzipFile(fileobj=written, mode="wb", compresslevel=3, mtime=0) as compressed,
+        gzip.GzipFile(fileobj=buffer, mode="wb", compresslevel=3, mtime=0) as compressed,
         tarfile.open(fileobj=compressed, mode="w") as archive,
     ):
-        committed_s = max((each.mtime for each in source), default=0)
+        committed_s = max((member.mtime for member in source), default=0)
 
         def add_file(name: str, content: bytes) -> None:
             member = tarfile.TarInfo(name)
-            member.size, member.mtime = len(content), committed_s
+            member.size = len(content)
+            member.mtime = committed_s
             archive.addfile(member, io.BytesIO(content))
 
-        add_file(_PLAN, codec.dump(plan))
-        for each in source:
-            is_replaced = bool(folder) and f"{each.name}/".startswith(f"{folder}/")
-            if not is_replaced and each.name not in (_PLAN, PROJECT_LINK, *edited):
-                archive.addfile(each, source.extractfile(each) if each.isfile() else None)
+        add_file(_PLAN_FILE, codec.dump(plan))
+        for entry in source:
+            is_replaced = bool(folder) and f"{entry.name}/".startswith(f"{folder}/")
+            if not is_replaced and entry.name not in (_PLAN_FILE, PROJECT_LINK, *edited):
+                archive.addfile(entry, source.extractfile(entry) if entry.isfile() else None)
         for name, content in files.items():
             add_file(f"{folder}/{name}", content)
         for name, content in edited.items():
             add_file(name, content)
         if plan.directory != ".":
             link = tarfile.TarInfo(PROJECT_LINK)
-            link.type, link.linkname, link.mtime = tarfile.SYMTYPE, plan.directory, committed_s
+            link.type = tarfile.SYMTYPE
+            link.linkname = plan.directory
+            link.mtime = committed_s
             archive.addfile(link)
-    return written.getvalue()
+    return buffer.getvalue()
 
 
 def write_image_archive(image: ImageRelease) -> bytes:
@@ -75,13 +93,27 @@ def write_image_archive(image: ImageRelease) -> bytes:
     content = codec.dump(image)
     member = tarfile.TarInfo(IMAGE_FILE)
     member.size = len(content)
-    written = io.BytesIO()
+    buffer = io.BytesIO()
     with (
-        gzip.GzipFile(fileobj=written, mode="wb", compresslevel=0, mtime=0) as stored,
+        gzip.GzipFile(fileobj=buffer, mode="wb", compresslevel=0, mtime=0) as stored,
         tarfile.open(fileobj=stored, mode="w") as archive,
     ):
         archive.addfile(member, io.BytesIO(content))
-    return written.getvalue()
+    return buffer.getvalue()
+
+
+def read_plan(archive: bytes) -> BuildPlan | None:
+    """Return an archive's plan.  One that an older Flightmode has packed has none.  Raises ProjectUnfit."""
+    if (text := _read_first_file(archive, _PLAN_FILE)) is None:
+        return None
+    try:
+        plan = codec.load(BuildPlan, text)
+        SpecifierSet(plan.uv_version)
+        if plan.python.list_minors():
+            return plan
+    except RecordUnreadable, ValueError, RecursionError:
+        pass
+    raise ProjectUnfit(f"the release's archive has a {_PLAN_FILE} that is damaged or too large")
 
 
 def read_image(archive: bytes) -> ImageRelease | None:
@@ -98,7 +130,7 @@ def read_image(archive: bytes) -> ImageRelease | None:
 
 
 def find_image_problem(image: ImageRelease) -> str:
-    """Say why no machine can take this image.  Empty if one can."""
+    """Return why the machines would refuse this image, or an empty string."""
     if image.architecture not in ARCHITECTURES.values():
         return f"it is for the architecture {image.architecture[:20]!r}"
     if not 0 < len(image.layers) <= MOST_LAYERS:
@@ -106,65 +138,36 @@ def find_image_problem(image: ImageRelease) -> str:
     if (size := sum(layer.size for layer in image.layers)) > LARGEST_IMAGE_BYTES:
         return f"its layers have {size // 10**6} MB, and the limit is {LARGEST_IMAGE_BYTES // 10**6} MB"
     for layer in image.layers:
-        is_cut_rightly = layer.size > 0 and len(layer.chunks) == -(-layer.size // LAYER_CHUNK_BYTES)
-        if not is_cut_rightly or not all(map(_DIGEST.fullmatch, (layer.diff_id, *layer.chunks))):
+        has_all_chunks = layer.size > 0 and len(layer.chunks) == -(-layer.size // LAYER_CHUNK_BYTES)
+        if not has_all_chunks or not all(map(_DIGEST.fullmatch, (layer.diff_id, *layer.chunks))):
             return "the list of its layers is damaged"
     return ""
-
-
-def _read_first_file(archive: bytes, name: str) -> bytes | None:
-    """Return its content if it has this name.  That is empty if it is too large."""
-    try:
-        with _open_start(archive, _PLAN_BYTES) as files:
-            first = files.next()
-            if first is None or first.name != name:
-                return None
-            file = files.extractfile(first) if first.isfile() and first.size < _PLAN_BYTES // 2 else None
-            return file.read() if file else b""
-    except _DAMAGED:
-        # The machine's tar says what is wrong with it.
-        return None
-
-
-def read_plan(archive: bytes) -> BuildPlan | None:
-    """Return an archive's plan.  One that an older Flightmode has packed has none.  Raises ProjectUnfit."""
-    if (text := _read_first_file(archive, _PLAN)) is None:
-        return None
-    try:
-        plan = codec.load(BuildPlan, text)
-        SpecifierSet(plan.uv_version)
-        if plan.python.list_minors():
-            return plan
-    except RecordUnreadable, ValueError, RecursionError:
-        pass
-    raise ProjectUnfit(f"the release's archive has a {_PLAN} that is damaged or too large")
 
 
 def list_paths(archive: bytes | None) -> list[str]:
     """Return the archive's files, if there is one.  Of a large archive, only the first ones."""
     paths = []
-    with suppress(*_DAMAGED), _open_start(archive or b"", _LISTED_BYTES) as files:
+    with suppress(*_DAMAGE_ERRORS), _open_start(archive or b"", _LISTED_BYTES) as files:
         for member in files:
             paths.append(member.name)
     return paths
 
 
+def _read_first_file(archive: bytes, name: str) -> bytes | None:
+    """Return the first file's content if the file has this name, or else None.  A file that is too large is empty."""
+    try:
+        with _open_start(archive, _FIRST_FILE_BYTES) as files:
+            first = files.next()
+            if first is None or first.name != name:
+                return None
+            file = files.extractfile(first) if first.isfile() and first.size < _FIRST_FILE_BYTES // 2 else None
+            return file.read() if file else b""
+    except _DAMAGE_ERRORS:
+        # The machine's tar says what is wrong with it.
+        return None
+
+
 def _open_start(archive: bytes, most_bytes: int) -> tarfile.TarFile:
-    """Unpack only so much.  An archive can come from CI, and a small one can unpack to more than a node's memory."""
+    """Decompress only the start.  An archive can come from CI, and a small one can expand beyond a node's memory."""
     start = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16).decompress(archive, most_bytes)
     return tarfile.open(fileobj=io.BytesIO(start), mode="r:")
-
-
-@dataclass(frozen=True, slots=True)
-class PackedRelease:
-    """A project, ready to be sent."""
-
-    release: str
-    """The commit's first digits, and a hash of what else decides what a deploy does."""
-    commit: str
-    subject: str
-    archive: bytes = field(repr=False)
-    """A compressed tar."""
-    caution: str = ""
-    read_chunk: Callable[[str], bytes] | None = field(default=None, repr=False)
-    """For an image: returns the chunk of a layer that has this digest."""

@@ -7,7 +7,7 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.state import Problems
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation
 from flightmode.parts.app.release.archive import read_image
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ImageBuilder, ReadChunk
 from flightmode.parts.app.release.source.builder import SourceBuilder
 

@@ -1,4 +1,7 @@
-"""Finds in the files of `app.project` what would stop its deploy.  It runs no code, and so judges no setting."""
+"""For `flightmode check` and `provision`: finds in the last commit of `app.project` what would stop its deploy.
+
+It runs none of the project's code, so it can't judge the application's settings.  check/ does that after the build.
+"""
 
 import re
 from collections.abc import Iterator
@@ -45,6 +48,53 @@ def check_app(config: Config, home: Path) -> list[str]:
     return [*_find_warnings(config, project, home), *describe_left_out(project, app)]
 
 
+def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
+    """Raise AppProgramMissing if a command runs a well-known program that nothing installs."""
+    app = config.app
+    added_packages = (requirement.name.lower() for requirement in parse_requirements(app.python_packages))
+    debian_packages = (package.removeprefix("python3-") for package in app.packages)
+    packages = list_packages(project).union(added_packages, debian_packages)
+    is_complete = find_package_list(project) in LOCK_FILES
+    commands = (app.command, *app.workers.values())
+    missing = find_missing_programs(commands, packages, is_complete=is_complete)
+    if names := [name for name in missing if name not in app.build]:
+        listed = ", ".join(f'"{name}"' for name in (*app.python_packages, *names))
+        raise AppProgramMissing(
+            f"[app] runs {' and '.join(names)}, but {find_package_list(project)} does not list "
+            f"that for production.\nAdd it there and commit, or write python_packages = [{listed}] "
+            "in [app]."
+        )
+
+
+def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
+    """Yield what the static files, the front end and the background work lack.  Raises DjangoSettingsMissing."""
+    variables = {**config.app.environment, **read_app_secrets(config, home)}
+    draft = describe_project(project, django_settings=variables.get(SETTINGS_VARIABLE, ""))
+    command_names_settings = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
+    lacks_settings = draft.lacks_settings and SETTINGS_VARIABLE not in variables and not command_names_settings
+    if lacks_settings or variables.get(SETTINGS_VARIABLE) == "":
+        guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
+        raise DjangoSettingsMissing(
+            f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
+            f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
+        )
+    yield from _warn_of_unreadable_files(draft)
+    yield from draft.gaps
+    threads = count_app_threads(config) if config.entry.overload_protection and not config.entry.app_threads else None
+    if threads and project.has_file("gunicorn.conf.py"):
+        yield (
+            f"By app.command, the entry lets the application run {format_count(threads, 'request')} at once, but "
+            "gunicorn.conf.py may change that number. Write the real one as app_threads into [entry]."
+        )
+    yield from _list_unstarted_work(config, draft)
+    is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
+    if draft.lacks_frontend and not is_built:
+        yield draft.lacks_frontend
+    for prefix, folder in draft.static.items():
+        if draft.lacks_settings and not config.app.static:
+            yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'
+
+
 def _find_image_warnings(config: Config, project: ProjectFiles, dockerfile: str, home: Path) -> Iterator[str]:
     """Yield what still holds of the draft's warnings.  Raises ProjectUnfit."""
     app = config.app
@@ -61,72 +111,26 @@ def _find_image_warnings(config: Config, project: ProjectFiles, dockerfile: str,
     )
     if missing := find_missing_source(project, image.stage):
         yield f"{dockerfile} copies {missing}, which the commit lacks in the project's directory."
-    given = {**app.environment, **read_app_secrets(config, home)}
-    found = describe_image(project, image, list_own_ports(), django_settings=given.get(SETTINGS_VARIABLE, ""))
-    yield from _warn_of_unreadable_files(found)
+    variables = {**app.environment, **read_app_secrets(config, home)}
+    draft = describe_image(project, image, list_own_ports(), django_settings=variables.get(SETTINGS_VARIABLE, ""))
+    yield from _warn_of_unreadable_files(draft)
     if app.command == IMAGE_COMMAND:
         if sign := image.find_development_sign(image.start_command):
             yield f"The image starts a server for development: `{sign}`. Write one for production into app.command."
-        if found.port and config.entry.port not in (found.port, *image.stage.ports):
-            yield f"The image's port is {found.port}, but entry.port is {config.entry.port}. Its server must use that."
-        yield from found.start_gaps
-    if found.lacks_static and not app.build and not app.static:
-        yield found.lacks_static
-    yield from _list_unstarted_work(config, found)
+        if draft.port and config.entry.port not in (draft.port, *image.stage.ports):
+            yield f"The image's port is {draft.port}, but entry.port is {config.entry.port}. Its server must use that."
+        yield from draft.start_gaps
+    if draft.lacks_static and not app.build and not app.static:
+        yield draft.lacks_static
+    yield from _list_unstarted_work(config, draft)
 
 
-def _warn_of_unreadable_files(found: ProjectDescription) -> Iterator[str]:
-    return (f"{problem} [app] may lack what is declared there." for problem in found.unreadable)
+def _warn_of_unreadable_files(draft: ProjectDescription) -> Iterator[str]:
+    return (f"{problem} [app] may lack what is declared there." for problem in draft.unreadable)
 
 
-def _list_unstarted_work(config: Config, found: ProjectDescription) -> Iterator[str]:
-    if found.lacks_worker and not config.app.workers:
-        yield found.lacks_worker
-    if found.lacks_jobs and not config.jobs:
-        yield found.lacks_jobs
-
-
-def refuse_missing_programs(config: Config, project: ProjectFiles) -> None:
-    """Raise AppProgramMissing if a command runs a well-known program that nothing installs."""
-    app = config.app
-    added = (each.name.lower() for each in parse_requirements(app.python_packages))
-    of_debian = (each.removeprefix("python3-") for each in app.packages)
-    packages = list_packages(project).union(added, of_debian)
-    is_complete = find_package_list(project) in LOCK_FILES
-    commands = (app.command, *app.workers.values())
-    missing = find_missing_programs(commands, packages, is_complete=is_complete)
-    if names := [each for each in missing if each not in app.build]:
-        listed = ", ".join(f'"{each}"' for each in (*app.python_packages, *names))
-        raise AppProgramMissing(
-            f"[app] runs {' and '.join(names)}, but {find_package_list(project)} does not list "
-            f"that for production.\nAdd it there and commit, or write python_packages = [{listed}] "
-            "in [app]."
-        )
-
-
-def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterator[str]:
-    """Yield what the static files, the front end and the background work lack.  Raises DjangoSettingsMissing."""
-    given = {**config.app.environment, **read_app_secrets(config, home)}
-    found = describe_project(project, django_settings=given.get(SETTINGS_VARIABLE, ""))
-    is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
-    if given.get(SETTINGS_VARIABLE) == "" or (found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named):
-        guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
-        raise DjangoSettingsMissing(
-            f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
-            f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
-        )
-    yield from _warn_of_unreadable_files(found)
-    yield from found.gaps
-    threads = count_app_threads(config) if config.entry.overload_protection and not config.entry.app_threads else None
-    if threads and project.has_file("gunicorn.conf.py"):
-        yield (
-            f"By app.command, the entry lets the application run {format_count(threads, 'request')} at once, but "
-            "gunicorn.conf.py may change that number. Write the real one as app_threads into [entry]."
-        )
-    yield from _list_unstarted_work(config, found)
-    is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
-    if found.lacks_frontend and not is_built:
-        yield found.lacks_frontend
-    for prefix, folder in found.static.items():
-        if found.lacks_settings and not config.app.static:
-            yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'
+def _list_unstarted_work(config: Config, draft: ProjectDescription) -> Iterator[str]:
+    if draft.lacks_worker and not config.app.workers:
+        yield draft.lacks_worker
+    if draft.lacks_jobs and not config.jobs:
+        yield draft.lacks_jobs

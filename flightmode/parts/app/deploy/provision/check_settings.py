@@ -31,12 +31,8 @@ from flightmode.parts.app.release.check.check_release import (
     resolve_image_command,
 )
 from flightmode.parts.app.release.check.probe.facts import ReleaseFacts, ReleaseProbeRequest
-from flightmode.parts.app.release.check.rules.release_findings import (
-    ReleaseFinding,
-    has_new_fault,
-    judge_release,
-    list_definite_faults,
-)
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, has_new_fault, list_definite_faults
+from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe, run_probe
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.shell_template import sh

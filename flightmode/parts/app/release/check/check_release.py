@@ -24,15 +24,13 @@ from flightmode.parts.app.machines.links import run_on_each
 from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, ReleaseSetup, list_definite_faults
 from flightmode.parts.app.release.check.rules.image_findings import judge_image
-from flightmode.parts.app.release.check.rules.page_asset_findings import judge_page_assets
 from flightmode.parts.app.release.check.rules.release_findings import (
-    ReleaseFinding,
-    ReleaseSetup,
+    judge_page_assets,
     judge_release,
-    list_definite_faults,
+    judge_removed_tasks,
 )
-from flightmode.parts.app.release.check.rules.removed_tasks import judge_removed_tasks
 from flightmode.parts.app.release.check.steps import ProbeRelease
 
 _LONGEST_TEXT: Final = 500
@@ -43,37 +41,27 @@ _FACTS = TypeAdapter(ReleaseFacts)
 async def check_release(
     machines: DeployMachines, names: Sequence[str], release: str, image: ImageRelease | None = None
 ) -> list[ReleaseFinding]:
-    """Run `release_probe/` on the machines at the same time.  A probe that fails gives a finding, and no error."""
+    """Run the probe on the machines at the same time.  A probe that fails gives a finding, and no error."""
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
-    of_image = [] if image is None else list(judge_image(image))
+    image_findings = [] if image is None else list(judge_image(image))
     if image is not None and image.entrypoint:
         text = "Could not ask about the application's settings, because the image's ENTRYPOINT may change them."
-        return [*of_image, ReleaseFinding(text)]
+        return [*image_findings, ReleaseFinding(text)]
     request = build_probe_request(machines, release, setup, is_alone=len(names) == 1)
     answers = await run_on_each(names, lambda name: machines.run_step(name, ProbeRelease(release, request)))
-    if image is not None and all(NO_PROGRAM in ran.out for ran in answers.values()):
-        return [*of_image, ReleaseFinding("Could not ask about the application's settings: the image has no Python.")]
-    facts = [parse_facts(name, ran.out) for name, ran in answers.items()]
-    of_tasks = await _compare_tasks(machines, release, request, facts) if setup.workers else []
-    return [*of_image, *judge_release(facts, setup), *of_tasks]
-
-
-async def _compare_tasks(
-    machines: DeployMachines, release: str, request: ReleaseProbeRequest, answers: Sequence[ReleaseFacts]
-) -> list[ReleaseFinding]:
-    """If a new release has Celery, ask the running one which tasks it calls."""
-    running = find_running_release(machines.record, machines.present)
-    holders = [machine.name for machine in machines.present if running in machine.built]
-    if running == release or not holders or all(facts.tasks is None for facts in answers):
-        return []
-    request = replace(request, archive=f"{machines.instance.archives_dir}/{running}", is_alone=False)
-    ran = await machines.run_step(holders[0], ProbeRelease(running, request))
-    return list(judge_removed_tasks(answers, parse_facts(holders[0], ran.out)))
+    if image is not None and all(NO_PROGRAM in result.out for result in answers.values()):
+        return [
+            *image_findings,
+            ReleaseFinding("Could not ask about the application's settings: the image has no Python."),
+        ]
+    facts = [parse_facts(name, result.out) for name, result in answers.items()]
+    task_findings = await _compare_tasks(machines, release, request, facts) if setup.workers else []
+    return [*image_findings, *judge_release(facts, setup), *task_findings]
 
 
 async def read_running_faults(machines: DeployMachines, new_findings: Sequence[ReleaseFinding]) -> frozenset[str]:
-    """Return the definite faults that customers already live with.  What can't be asked counts as free of faults.
+    """Return the definite faults of the running release.  If it gives no answer, it counts as free of faults.
 
     It must run before the migration, which may break the running release.  That release is loaded only if the new
     one has a definite finding.  Its page is always read, because it is gone when the new page can be read.
@@ -87,10 +75,16 @@ async def read_running_faults(machines: DeployMachines, new_findings: Sequence[R
         findings += await check_release(machines, holders, release, image)
     serving = [name for name in holders if machines.seen[name].current == release]
     read_page = steps.CheckHealth(0.0, is_steady=False, units=(), checks_assets=True)
-    for ran in (await run_on_each(serving, lambda name: machines.run_step(name, read_page))).values():
-        if finding := parse_asset_finding(machines.config, ran.out):
+    for result in (await run_on_each(serving, lambda name: machines.run_step(name, read_page))).values():
+        if finding := parse_asset_finding(machines.config, result.out):
             findings.append(finding)
     return list_definite_faults(findings)
+
+
+def parse_asset_finding(config: Config, output: str) -> ReleaseFinding | None:
+    """Return the finding for the page's files that a health check has found unserved."""
+    unserved = [line.removeprefix(UNSERVED) for line in output.splitlines() if line.startswith(UNSERVED)]
+    return judge_page_assets(health_check_path(config), unserved) if unserved else None
 
 
 async def fetch_image(machines: DeployMachines, name: str, release: str) -> ImageRelease | None:
@@ -102,22 +96,16 @@ async def fetch_image(machines: DeployMachines, name: str, release: str) -> Imag
         return None
 
 
-def parse_asset_finding(config: Config, output: str) -> ReleaseFinding | None:
-    """Return the finding for the page's files that a health check has found unserved."""
-    unserved = [line.removeprefix(UNSERVED) for line in output.splitlines() if line.startswith(UNSERVED)]
-    return judge_page_assets(health_check_path(config), unserved) if unserved else None
-
-
 def describe_setup(config: Config) -> ReleaseSetup:
-    """Return what the rule needs of flightmode.toml."""
+    """Return the settings of flightmode.toml that the rules need."""
     app = config.app
     return ReleaseSetup(
-        domains=[normalize_domain(each) for each in config.entry.domains],
+        domains=[normalize_domain(domain) for domain in config.entry.domains],
         home=app.instance.home,
         secrets_file=str(app.secrets_file or "app.secrets_file"),
         command=app.command,
         workers=None if app.instance == STAGING else list(app.workers.values()),
-        jobs=[each.command for each in config.jobs.values()],
+        jobs=[job.command for job in config.jobs.values()],
         environment=app.environment,
         has_cache=config.cache.memory_mb is not None,
         cache_evicts=config.cache.memory_mb is not None and choose_eviction(config) != "noeviction",
@@ -146,19 +134,32 @@ def build_probe_request(
 
 
 def parse_facts(machine: str, output: str) -> ReleaseFacts:
-    """Read a machine's answer.  The application could have written it, so no control character gets through."""
-    lines = [each.removeprefix(MARK) for each in output[-ANSWER_BYTES:].split("\n") if each.startswith(MARK)]
+    """Parse a machine's answer.  The application could have forged it, so control characters are removed."""
+    lines = [line.removeprefix(MARK) for line in output[-ANSWER_BYTES:].split("\n") if line.startswith(MARK)]
     try:
         facts = _FACTS.validate_python(_clean_texts(json.loads("".join(lines[-1:]))))
     except ValueError, RecursionError:
         return ReleaseFacts(unasked=[f"anything on {machine}: the check gave no answer"])
-    facts.variables = [each for each in facts.variables if re.fullmatch(r"\w+", each.name)]
+    facts.variables = [variable for variable in facts.variables if re.fullmatch(r"\w+", variable.name)]
     return facts
+
+
+async def _compare_tasks(
+    machines: DeployMachines, release: str, request: ReleaseProbeRequest, answers: Sequence[ReleaseFacts]
+) -> list[ReleaseFinding]:
+    """If a new release has Celery, ask the running one which tasks it calls."""
+    running = find_running_release(machines.record, machines.present)
+    holders = [machine.name for machine in machines.present if running in machine.built]
+    if running == release or not holders or all(facts.tasks is None for facts in answers):
+        return []
+    request = replace(request, archive=f"{machines.instance.archives_dir}/{running}", is_alone=False)
+    result = await machines.run_step(holders[0], ProbeRelease(running, request))
+    return list(judge_removed_tasks(answers, parse_facts(holders[0], result.out)))
 
 
 def _clean_texts(value: object) -> object:
     if isinstance(value, dict):
-        return {key: _clean_texts(each) for key, each in value.items()}
+        return {key: _clean_texts(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [_clean_texts(each) for each in value]
+        return [_clean_texts(item) for item in value]
     return "".join(filter(str.isprintable, value[:_LONGEST_TEXT])) if isinstance(value, str) else value

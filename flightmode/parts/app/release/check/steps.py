@@ -17,6 +17,8 @@ from flightmode.shell_template import sh
 
 @dataclass(frozen=True, slots=True)
 class ProbeRelease(LockedStep):
+    """Load the release without serving it, and print its `ReleaseFacts`."""
+
     release: Release
     request: ReleaseProbeRequest
 
@@ -25,7 +27,7 @@ class ProbeRelease(LockedStep):
 
 
 def pack_probe() -> bytes:
-    """Return the probe as one file that Python can run."""
+    """Return the folder probe/ as a zip file that Python can run."""
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as files:
         files.writestr("__main__.py", "from flightmode_probe.main import main\nmain()\n")
@@ -37,7 +39,7 @@ def pack_probe() -> bytes:
 def run_probe(
     config: Config, release: str, probe: bytes, request: ReleaseProbeRequest, *, environment_file: str = ""
 ) -> str:
-    """Run the packed `release_probe/` in the application's sandbox, and print its answer."""
+    """Return the script that runs the packed probe in the application's sandbox, and prints its answer."""
     at = config.app.instance
     file = f"{at.deploy_dir}/probe.pyz"
     python = '${FLIGHTMODE_ENTER_IMAGE:+"$FLIGHTMODE_ENTER_IMAGE"} python'

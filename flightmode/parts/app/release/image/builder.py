@@ -12,8 +12,8 @@ from flightmode.parts.app.machines.links import find_problem, run_on_each, try_o
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.check.check_release import check_release
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
 from flightmode.parts.app.release.image.steps import (
     ListChunks,
     MakeDirectories,

@@ -3,10 +3,10 @@
 from typing import Final
 
 _YES: Final = 'yes() { command yes "$@" 2>/dev/null || :; }; function /usr/bin/yes { yes "$@"; }; '
-"""`yes` ends only when its reader does, and then fails.  Any other program that loses its reader
-was cut off in its work, so that stays a failure."""
+"""`yes` always ends with a broken pipe, which must not fail `yes | command` under pipefail.  For any other program,
+a broken pipe means unfinished work, and remains a failure."""
 
 
 def wrap_command(command: str) -> list[str]:
-    """Return the words that run it.  In `a; b` and in `a | b`, a failure of `a` counts too."""
+    """Return the arguments that run the command in bash.  In `a; b` and in `a | b`, a failure of `a` counts too."""
     return ["bash", "--norc", "-e", "-o", "pipefail", "-c", _YES + command]

@@ -10,7 +10,7 @@ from flightmode.parts.app.machines.steps import FreeDiskSpace
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation, explain_build
 from flightmode.parts.app.release.archive import read_plan
 from flightmode.parts.app.release.check.check_release import check_release
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.source.choose_python import PythonChoice
 from flightmode.parts.app.release.source.steps import Build
 

@@ -1,6 +1,10 @@
 """Chooses one Python for all machines, and builds the release with it.  A `minor` is the N of Python 3.N.
 
-The choice is stored nowhere but in the releases.  A new machine gets its source from one that has built it.
+The first of these that the project allows is used:
+  1. the Python with which another machine has built this release;
+  2. that of the running release;
+  3. the best by the packages' wheels (`WheelSurvey.rank_minors`).
+The choice is stored nowhere but in each release's `.venv`.
 """
 
 import json
@@ -37,7 +41,7 @@ class PythonChoice:
     names: Sequence[str]
     release: str
     _minors: dict[str, dict[str, int]] = field(default_factory=dict)
-    """For each place that `list_pythons` names, the Python on each machine."""
+    """For each place that `ListPythons` names, the Python on each machine."""
     _survey: WheelSurvey | None = None
     _failed_downloads: dict[int, Problems] = field(default_factory=dict)
 
@@ -67,10 +71,10 @@ class PythonChoice:
         """Return the Python of this release, or else that of the running one.  The staging site follows production."""
         machines = self.machines
         answers = await run_on_each(machines.links, lambda name: machines.run_step(name, ListPythons(self.release)))
-        for name, ran in answers.items():
-            if ran.status != 0:
-                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(ran)}")
-            for place, minor in re.findall(r"(?m)^(\w+) .*/python3\.(\d\d?)$", ran.out):
+        for name, result in answers.items():
+            if result.status != 0:
+                raise DeployUnfinished(f"{name} can't be inspected:\n{failure_output(result)}")
+            for place, minor in re.findall(r"(?m)^(\w+) .*/python3\.(\d\d?)$", result.out):
                 if place != "release" or self.release in machines.seen[name].built:
                     self._minors.setdefault(place, {})[name] = int(minor)
         for place in PYTHON_PLACES:
@@ -193,11 +197,11 @@ class PythonChoice:
             name = max(self.names, key=machines.is_node)
             problem = await self._run_installer(name, SurveyWheels, plan)
             if problem is None or build_failures.may_depend_on_python(problem.text):
-                ran = await machines.run_step(name, ReadWheelSurvey())
+                result = await machines.run_step(name, ReadWheelSurvey())
                 try:
-                    self._survey = codec.from_data(WheelSurvey, json.loads(ran.out))
+                    self._survey = codec.from_data(WheelSurvey, json.loads(result.out))
                 except ValueError, FlightmodeError:
-                    problem = problem or Problem(failure_output(ran))
+                    problem = problem or Problem(failure_output(result))
             if problem:
                 cause = build_failures.explain_build(problem.text, plan.package_list).cause
                 which = " for all packages" if self._survey.resolved else ""

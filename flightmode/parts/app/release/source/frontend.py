@@ -15,7 +15,7 @@ from flightmode.config.app import Frontend
 from flightmode.errors import FrontendFailed
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
 
-_PASSED_ON: Final = re.compile(
+_INHERITED_VARIABLES: Final = re.compile(
     r"PATH|HOME|USER|LOGNAME|LANG|TERM|TMPDIR|(HTTPS?|NO)_PROXY|SSL_CERT_\w+|NODE_(?!ENV$)\w+"
     r"|(LC|XDG|NPM|BUN|YARN|PNPM|COREPACK|NVM|FNM|VOLTA|ASDF|MISE)_\w+",
     re.IGNORECASE,
@@ -35,22 +35,22 @@ def build_frontend(repository: bytes, prefix: str, frontend: Frontend) -> dict[s
             files.extraction_filter = lambda member, _: member
             files.extractall(copy)
         output = copy / prefix / frontend.output
-        before = {each: each.lstat().st_ctime_ns for each in output.rglob("*")}
+        change_times = {path: path.lstat().st_ctime_ns for path in output.rglob("*")}
         _run_command(frontend.command, copy / prefix)
-        found = sorted(_list_files(output, copy, ())) if output.is_dir() else []
-        if all(before.get(each) == each.lstat().st_ctime_ns for each in found):
+        outputs = sorted(_list_files(output, copy, ())) if output.is_dir() else []
+        if all(change_times.get(path) == path.lstat().st_ctime_ns for path in outputs):
             raise FrontendFailed(
                 f"`app.frontend.command` has written no file into {frontend.output}.\n"
                 "Set `app.frontend.output` to the folder that it writes, as a path from the "
                 "project's directory.",
                 hint="git status --short --ignored",
             )
-        return {each.relative_to(output).as_posix(): each.read_bytes() for each in found}
+        return {path.relative_to(output).as_posix(): path.read_bytes() for path in outputs}
 
 
 def _run_command(command: str, directory: Path) -> None:
     words = wrap_command(command)
-    environment = {key: value for key, value in os.environ.items() if _PASSED_ON.fullmatch(key)}
+    environment = {key: value for key, value in os.environ.items() if _INHERITED_VARIABLES.fullmatch(key)}
     # Standard output is kept for the result of the deploy.
     status = subprocess.run(
         words, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=sys.__stderr__, check=False
@@ -65,10 +65,10 @@ def _run_command(command: str, directory: Path) -> None:
         )
 
 
-def _list_files(path: Path, copy: Path, above: tuple[Path, ...]) -> Iterator[Path]:
-    """Follow links, but never to the user's other files."""
+def _list_files(path: Path, copy: Path, ancestors: tuple[Path, ...]) -> Iterator[Path]:
+    """Yield the files below `path`.  Links are followed, but only inside `copy`."""
     real = Path(os.path.realpath(path))
-    if not real.is_relative_to(copy) or real in above or not (real.is_dir() or real.is_file()):
+    if not real.is_relative_to(copy) or real in ancestors or not (real.is_dir() or real.is_file()):
         raise FrontendFailed(
             f"{os.path.relpath(path, copy)} of the front end is a link that leads out of the "
             "project, to nothing, or in a circle.\nLet the command write the file itself."
@@ -76,5 +76,5 @@ def _list_files(path: Path, copy: Path, above: tuple[Path, ...]) -> Iterator[Pat
     if real.is_file():
         yield path
         return
-    for each in path.iterdir():
-        yield from _list_files(each, copy, (*above, real))
+    for child in path.iterdir():
+        yield from _list_files(child, copy, (*ancestors, real))

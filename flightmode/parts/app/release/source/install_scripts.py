@@ -5,7 +5,6 @@ uv nor anything that uv has downloaded.
 """
 
 import json
-from collections.abc import Mapping
 from shlex import split
 from typing import Final
 
@@ -26,25 +25,14 @@ from flightmode.provision.release.package_lock import LockedPackage, read_own_lo
 from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
 from flightmode.shell_template import sh
 
-_PYTHON_S: Final = 1800
-_LOCKED: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
+_PYTHON_INSTALL_S: Final = 1800
+_LOCKED_OPTIONS: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
 
 HAS_BUILD_TOOLS: Final = sh(
     t"""[ "$(dpkg-query --status {build_failures.BUILD_TOOLS} | grep -c '^Status: .* ok installed')" """
     t"-ge {len(build_failures.BUILD_TOOLS)} ]"
 )
 INSTALL_BUILD_TOOLS: Final = install_command(["--no-remove", "--no-upgrade", *build_failures.BUILD_TOOLS])
-
-
-def list_pythons(releases: Mapping[str, str]) -> str:
-    """Print `key …/python3.N` for each of these directories that has a release, and for the key `debian`."""
-    lines = (sh(t"echo {key} {path}/.venv/lib/python3.*") for key, path in releases.items())
-    return "\n".join((f'echo debian "$(realpath {SYSTEM_PYTHON})"', *lines))
-
-
-def get_locked_uv() -> LockedPackage:
-    """Return the uv that machines get."""
-    return next(each for each in read_own_lock().tools if each.name == "uv")
 
 
 def install_tools(at: AppInstance, plan: BuildPlan | None, mirror: str | None) -> str:
@@ -69,18 +57,19 @@ def _install_uv(root: str) -> str:
 
     `uv.installed` has its version and checksum, so that nobody has to run it to know them.
     """
-    uv, locked = f"{root}/uv", get_locked_uv()
-    described = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
+    uv = f"{root}/uv"
+    locked = get_locked_uv()
+    fingerprint = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
     return render_program(
         __file__,
         "install_uv.sh",
         uv=uv,
-        version_and_checksum=described,
+        version_and_checksum=fingerprint,
         system_python=SYSTEM_PYTHON,
         requirement=locked.render_requirement(),
         failure_message=f"{build_failures.NO_UV} {locked.version}",
         move_into_place=render_durable_move(f"{uv}.new/bin/uv", uv),
-        mark_as_installed=render_durable_write(f"echo {described}", f"{uv}.installed"),
+        mark_as_installed=render_durable_write(f"echo {fingerprint}", f"{uv}.installed"),
     )
 
 
@@ -92,7 +81,8 @@ def _install_python(at: AppInstance, python: PythonRange, mirror: str | None) ->
     over.  Its link `cpython-3.N` is left behind, because it would give the older releases each new
     patch version.
     """
-    home, draft = f"{at.root}/pythons", f"{at.root}/pythons.new"
+    home = f"{at.root}/pythons"
+    draft = f"{at.root}/pythons.new"
     request = f"{python.specifier},==3.{python.choose_minor()}.*"
     option = "--python-downloads-json-url" if (mirror or "").endswith(".json") else "--mirror"
     source = [option, mirror.rstrip("/")] if mirror else []
@@ -123,10 +113,10 @@ python=$({managed:raw})
 def _run_unprivileged(at: AppInstance, script: str, *properties: str) -> str:
     """Run a script without the application's secrets, and leave its output in `at.log_file`.
 
-    It is in a file, because systemd would expand each `$` of an argument.
+    The script is in a file, because systemd would expand each `$` of an argument.
     """
     file = f"{at.deploy_dir}/script"
-    limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_S}", "Nice=10")
+    limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_INSTALL_S}", "Nice=10")
     return sh(t"""printf '%s\\n' {script} > {file} &&
     install -m 600 /dev/null {at.log_file} &&
     {render_systemd_run(at.log_file, *limits, *properties):raw} /bin/sh -e {file} 2>>{at.log_file}""")
@@ -144,44 +134,8 @@ def install_packages(root: str, plan: BuildPlan | None) -> str:
     return f"rm -rf .venv\n{_render_installer_shell(root, plan, steps)}"
 
 
-def ask_for_wheels(root: str, plan: BuildPlan, archive: str) -> str:
-    """Print an archive's `WheelSurvey`, as the application's user.  uv may run a package's setup.py for it."""
-    asked = {
-        "uv": split(_choose_uv(f"{root}/uv", plan.uv_version)),
-        "minors": list(SURVEYED),
-        "files": plan.survey.files,
-        "wanted": (*plan.survey.wanted, *plan.additions),
-        "pins": plan.survey.pins,
-    }
-    steps = sh(t"""mkdir "$scratch/source"
-cd "$scratch/source"
-tar -xzf {archive}
-cd ./{plan.directory}
-{[*module_source_argv(wheel_survey), json.dumps(asked)]}""")
-    return f"set -e\npython={SYSTEM_PYTHON}\n{_render_installer_shell(root, plan, steps)}"
-
-
-def compile_modules(earlier_release: str, folder: str) -> str:
-    """Give the modules in `.` or in `.venv` their bytecode, which the application can't write.
-
-    A file that is no Python 3 does no harm.  Bytecode that is there already may be of another file with the same time.
-    """
-    return sh(t"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
-(cd {folder} && {module_source_argv(reuse_bytecode)} {earlier_release:raw}/{folder} "$tag") > .venv/uncompiled
-xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -fqq < .venv/uncompiled || :
-rm .venv/uncompiled""")
-
-
-def _render_installer_shell(root: str, plan: BuildPlan | None, steps: str) -> str:
-    if plan and plan.needs_old_setuptools:
-        steps = f"""echo 'setuptools<81' > "$scratch/old.txt"
-export UV_BUILD_CONSTRAINT="$scratch/old.txt" PIP_BUILD_CONSTRAINT="$scratch/old.txt"
-{steps}"""
-    return render_program(__file__, "installer_shell.sh", root=root, steps=steps)
-
-
 def _install_without_plan(uv: str) -> str:
-    """Build an archive of an older Flightmode as that did, so that a new machine gets the same."""
+    """Install an archive without a plan as the Flightmode that packed it did, so that a new machine gets the same."""
     return f"""if [ -e uv.lock ]; then
     {uv} sync --python "$python" --no-dev --frozen
 elif [ -e requirements.txt ]; then
@@ -233,45 +187,11 @@ def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
     return "\n".join(lines)
 
 
-def _install_setuptools(pip: str) -> str:
-    """Install `pkg_resources`, as Heroku long did.  Newer setuptools lack it.
-
-    Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
-    ask for another version, and an index of one's own need not have it.
-    """
-    return f"{_write_requirements('setuptools')}\n{pip} --quiet {_LOCKED} 2>/dev/null || :"
-
-
-def _choose_uv(uv: str, specifier: str) -> str:
-    """Return the command of the locked uv, unless the project requires another version."""
-    if get_locked_uv().version in SpecifierSet(specifier):
-        return uv
-    return sh(t"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {f'uv{specifier}'} uv")
-
-
-def _write_requirements(installer: str) -> str:
-    """Write the file that `_LOCKED` names."""
-    lines = [package.render_requirement(has_marker=True) for package in read_own_lock().installers[installer]]
-    return sh(t"printf '%s\\n' {lines} > \"$scratch/locked.txt\"")
-
-
-def _install_package_manager(uv: str, python: str, installer: PackageInstaller) -> str:
-    """Put the locked Poetry, PDM or Pipenv into `$cache/installer`, if all hashes are right.
-
-    uv runs in `/`, so that it does not read the project's settings.
-    """
-    uv = f"{uv} --quiet --directory /"
-    return f"""rm -rf "$cache/installer"
-{uv} venv --no-project --python {python} "$cache/installer"
-{_write_requirements(installer)}
-{uv} pip install --python "$cache/installer/bin/python" {_LOCKED}"""
-
-
 def _run_package_manager(uv: str, plan: BuildPlan) -> str:
     """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
     # Pipenv and PDM run their own code in the environment, so an old Python needs an older tool.
-    is_old = plan.installer is PackageInstaller.PDM and plan.python.choose_minor() < 11
-    python = '"$python"' if is_old or plan.installer is PackageInstaller.PIPENV else SYSTEM_PYTHON
+    has_old_python = plan.installer is PackageInstaller.PDM and plan.python.choose_minor() < 11
+    python = '"$python"' if has_old_python or plan.installer is PackageInstaller.PIPENV else SYSTEM_PYTHON
     tool = f'"$cache"/installer/bin/{plan.installer}'
     lines = [
         _install_package_manager(uv, python, plan.installer),
@@ -290,3 +210,79 @@ def _run_package_manager(uv: str, plan: BuildPlan) -> str:
         lines += ["export PIPENV_DONT_LOAD_ENV=1 PIPENV_NOSPIN=1 PIPENV_VERBOSITY=-1"]
         lines += [f"{tool} {'sync' if plan.package_list == 'Pipfile.lock' else 'install'}"]
     return "\n".join(lines)
+
+
+def _install_package_manager(uv: str, python: str, installer: PackageInstaller) -> str:
+    """Put the locked Poetry, PDM or Pipenv into `$cache/installer`, if all hashes are right.
+
+    uv runs in `/`, so that it does not read the project's settings.
+    """
+    uv = f"{uv} --quiet --directory /"
+    return f"""rm -rf "$cache/installer"
+{uv} venv --no-project --python {python} "$cache/installer"
+{_write_requirements(installer)}
+{uv} pip install --python "$cache/installer/bin/python" {_LOCKED_OPTIONS}"""
+
+
+def _install_setuptools(pip: str) -> str:
+    """Install `pkg_resources`, as Heroku long did.  Newer setuptools lack it.
+
+    Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
+    ask for another version, and an index of one's own need not have it.
+    """
+    return f"{_write_requirements('setuptools')}\n{pip} --quiet {_LOCKED_OPTIONS} 2>/dev/null || :"
+
+
+def _write_requirements(installer: str) -> str:
+    """Write the file that `_LOCKED_OPTIONS` names."""
+    lines = [package.render_requirement(has_marker=True) for package in read_own_lock().installers[installer]]
+    return sh(t"printf '%s\\n' {lines} > \"$scratch/locked.txt\"")
+
+
+def ask_for_wheels(root: str, plan: BuildPlan, archive: str) -> str:
+    """Print an archive's `WheelSurvey`, as the application's user.  uv may run a package's setup.py for it."""
+    request = {
+        "uv": split(_choose_uv(f"{root}/uv", plan.uv_version)),
+        "minors": list(SURVEYED),
+        "files": plan.survey.files,
+        "wanted": (*plan.survey.wanted, *plan.additions),
+        "pins": plan.survey.pins,
+    }
+    steps = sh(t"""mkdir "$scratch/source"
+cd "$scratch/source"
+tar -xzf {archive}
+cd ./{plan.directory}
+{[*module_source_argv(wheel_survey), json.dumps(request)]}""")
+    return f"set -e\npython={SYSTEM_PYTHON}\n{_render_installer_shell(root, plan, steps)}"
+
+
+def compile_modules(earlier_release: str, folder: str) -> str:
+    """Compile the modules in `.` or in `.venv`, because the running application can't write bytecode.
+
+    A file with a syntax error is skipped.  Bytecode that is already there is replaced, because it may belong to another
+    file with the same modification time.
+    """
+    return sh(t"""tag=$(.venv/bin/python -IS -c 'import sys; print(sys.implementation.cache_tag)')
+(cd {folder} && {module_source_argv(reuse_bytecode)} {earlier_release:raw}/{folder} "$tag") > .venv/uncompiled
+xargs -0r -n 400 -P "$(nproc)" .venv/bin/python -IS -W ignore -m compileall -fqq < .venv/uncompiled || :
+rm .venv/uncompiled""")
+
+
+def _render_installer_shell(root: str, plan: BuildPlan | None, steps: str) -> str:
+    if plan and plan.needs_old_setuptools:
+        steps = f"""echo 'setuptools<81' > "$scratch/old.txt"
+export UV_BUILD_CONSTRAINT="$scratch/old.txt" PIP_BUILD_CONSTRAINT="$scratch/old.txt"
+{steps}"""
+    return render_program(__file__, "installer_shell.sh", root=root, steps=steps)
+
+
+def get_locked_uv() -> LockedPackage:
+    """Return the uv that machines get."""
+    return next(tool for tool in read_own_lock().tools if tool.name == "uv")
+
+
+def _choose_uv(uv: str, specifier: str) -> str:
+    """Return the command of the locked uv, unless the project requires another version."""
+    if get_locked_uv().version in SpecifierSet(specifier):
+        return uv
+    return sh(t"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {f'uv{specifier}'} uv")

@@ -14,26 +14,28 @@ def reuse_bytecode(old: str, new: str, tag: str) -> Iterator[str]:
     """Yield the modules in `new` that remain to be compiled, except in its `.venv`.  `tag` is like `cpython-313`."""
     with os.scandir(new) as listed:
         entries = list(listed)
-    for each in entries:
-        if each.is_dir():
-            if each.name != ".venv" and not each.is_symlink() and os.access(each, os.R_OK):
-                yield from reuse_bytecode(f"{old}/{each.name}", each.path, tag)
-        elif each.name.endswith(".py") and not _copy_bytecode(old, new, each.name, tag):
-            yield each.path
+    for entry in entries:
+        if entry.is_dir():
+            if entry.name != ".venv" and not entry.is_symlink() and os.access(entry, os.R_OK):
+                yield from reuse_bytecode(f"{old}/{entry.name}", entry.path, tag)
+        elif entry.name.endswith(".py") and not _copy_bytecode(old, new, entry.name, tag):
+            yield entry.path
 
 
 def _copy_bytecode(old: str, new: str, name: str, tag: str) -> bool:
-    cached, before, now = f"__pycache__/{name[:-3]}.{tag}.pyc", f"{old}/{name}", f"{new}/{name}"
+    cached = f"__pycache__/{name[:-3]}.{tag}.pyc"
+    old_source = f"{old}/{name}"
+    new_source = f"{new}/{name}"
     try:
         code = _read_file(f"{old}/{cached}")
-        if code[4:16] != _stamp_source(before) or _read_file(before) != _read_file(now):
+        if code[4:16] != _stamp_source(old_source) or _read_file(old_source) != _read_file(new_source):
             return False
         if not os.path.isdir(f"{new}/__pycache__"):
             os.mkdir(f"{new}/__pycache__")
     except OSError:
         return False
     with open(f"{new}/{cached}", "wb") as file:
-        file.write(code[:4] + _stamp_source(now) + code[16:])
+        file.write(code[:4] + _stamp_source(new_source) + code[16:])
     return True
 
 
@@ -49,5 +51,5 @@ def _stamp_source(source: str) -> bytes:
 
 
 if __name__ == "__main__":
-    for each in reuse_bytecode(sys.argv[1], os.getcwd(), sys.argv[2]):
-        sys.stdout.buffer.write(os.fsencode(each) + b"\0")
+    for uncompiled in reuse_bytecode(sys.argv[1], os.getcwd(), sys.argv[2]):
+        sys.stdout.buffer.write(os.fsencode(uncompiled) + b"\0")

@@ -12,11 +12,14 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
+_UNBUILT_PACKAGE = re.compile(r"Failed to (?:download and )?build\s+`([\w.-]+)")
+
 
 def survey_wheels(uv: list[str], minors: list[int], files: list[str], wanted: list[str], pins: list[str]) -> int:
     """Print the survey.  Return 1 if uv has failed for another reason than the versions, and no Python fits.
 
-    uv builds sources with this Python, and another one may succeed.  So a survey of the rest follows such a failure.
+    uv builds source distributions with this Python, and a build that fails here may succeed with another.  So such a
+    package is excluded, and the others are surveyed without it.
     """
     left_out: list[str] = []
     with tempfile.TemporaryDirectory() as scratch:
@@ -26,31 +29,31 @@ def survey_wheels(uv: list[str], minors: list[int], files: list[str], wanted: li
         command += ["--constraints", f"{scratch}/pins.txt", f"{scratch}/wanted.txt", *files]
         survey, failure = _resolve_each(command, minors)
         sys.stdout.write(failure)
-        last = failure
-        while (found := re.search(r"Failed to (?:download and )?build\s+`([\w.-]+)", last)) and found[
-            1
-        ] not in left_out:
-            left_out.append(found[1])
+        last_failure = failure
+        while (match := _UNBUILT_PACKAGE.search(last_failure)) and match[1] not in left_out:
+            left_out.append(match[1])
             Path(scratch, "left-out.txt").write_text("\n".join(left_out))
-            survey, last = _resolve_each([*command, "--excludes", f"{scratch}/left-out.txt"], minors)
-    if not last:
+            survey, last_failure = _resolve_each([*command, "--excludes", f"{scratch}/left-out.txt"], minors)
+    if not last_failure:
         sys.stdout.write(json.dumps(survey) + "\n")
     return int(bool(failure))
 
 
 def _resolve_each(command: list[str], minors: list[int]) -> tuple[dict[str, object], str]:
     """Return the survey, and uv's failure if no Python fits."""
-    resolved, unfit, failure = [], [], ""
+    resolved = []
+    unfit = []
+    failure = ""
     for minor in minors:
         # To uv, 3.9 is 3.9.0, which some packages exclude.
-        done = subprocess.run([*command, f"--python-version=3.{minor}.99"], capture_output=True, check=False)
-        if done.returncode == 0:
-            packages = tomllib.loads(done.stdout.decode()).get("packages", ())
+        process = subprocess.run([*command, f"--python-version=3.{minor}.99"], capture_output=True, check=False)
+        if process.returncode == 0:
+            packages = tomllib.loads(process.stdout.decode()).get("packages", ())
             resolved.append({"minor": minor, "packages": [*filter(None, map(_describe_package, packages))]})
-        elif b"No solution found" in done.stderr:
+        elif b"No solution found" in process.stderr:
             unfit.append(minor)
         else:
-            failure = done.stderr.decode(errors="replace")
+            failure = process.stderr.decode(errors="replace")
     return {"resolved": resolved, "unfit": unfit}, "" if resolved else failure
 
 

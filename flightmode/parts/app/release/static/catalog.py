@@ -13,6 +13,17 @@ KEPT: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
+class CollectedFolders:
+    """What one machine has found in the folders of one release."""
+
+    files: Mapping[str, str]
+    missing: tuple[str, ...] = ()
+    """The prefixes whose folder the release lacks."""
+    outside: tuple[str, ...] = ()
+    """The URLs of links that lead out of their folder."""
+
+
+@dataclass(frozen=True, slots=True)
 class StaticRelease:
     """The static files of one release."""
 
@@ -26,56 +37,52 @@ class StaticRelease:
 
 
 @dataclass(frozen=True, slots=True)
-class CollectedFolders:
-    """What one machine has found in the folders of one release."""
-
-    files: Mapping[str, str]
-    missing: tuple[str, ...] = ()
-    """The prefixes whose folder the release lacks."""
-    outside: tuple[str, ...] = ()
-    """The URLs of links that lead out of their folder."""
-
-
-@dataclass(frozen=True, slots=True)
 class StaticInventory:
-    """What one machine has."""
+    """The content of one machine's store."""
 
     catalog: tuple[StaticRelease, ...] = ()
     found: Mapping[str, CollectedFolders] = field(default_factory=dict)
+    """The releases that it has just collected."""
     objects: frozenset[str] = frozenset()
+    """The digests of the files that it has."""
 
 
 def merge_catalogs(inventories: Sequence[StaticInventory], setting: str, needed: Sequence[str]) -> list[StaticRelease]:
-    """Return the catalog of these files.  `needed` are releases, with the newest last."""
-    stored = [entry for each in inventories for entry in each.catalog]
-    available = frozenset[str]().union(*(each.objects for each in inventories))
-    last_used = max((each.used for each in stored), default=0)
-    ranks = {name: last_used + 1 + at for at, name in enumerate(needed)}
-    found = {name for each in inventories for name in each.found}
+    """Return one catalog for all these inventories.  `needed` are releases that must stay, with the newest last."""
+    stored = [entry for inventory in inventories for entry in inventory.catalog]
+    available = frozenset[str]().union(*(inventory.objects for inventory in inventories))
+    last_used = max((entry.used for entry in stored), default=0)
+    ranks = {name: last_used + 1 + index for index, name in enumerate(needed)}
+    names = {name for inventory in inventories for name in inventory.found} | {entry.release for entry in stored}
     merged = []
-    for name in sorted(found | {each.release for each in stored}):
-        before = [each for each in stored if each.release == name]
-        fresh = [each.found[name] for each in inventories if name in each.found]
-        entry = _merge_release(name, setting, before, fresh)
+    for name in sorted(names):
+        old_entries = [old for old in stored if old.release == name]
+        collected = [inventory.found[name] for inventory in inventories if name in inventory.found]
+        entry = _merge_release(name, setting, old_entries, collected)
         files = {url: digest for url, digest in entry.files.items() if digest in available}
         merged.append(replace(entry, used=ranks.get(name, entry.used), files=files))
-    merged = [each for each in merged if each.setting == setting or each.release in needed]
-    merged.sort(key=lambda each: -each.used)
-    return [each for at, each in enumerate(merged) if at < KEPT or each.release in needed]
+    merged = [entry for entry in merged if entry.setting == setting or entry.release in needed]
+    merged.sort(key=lambda entry: -entry.used)
+    return [entry for index, entry in enumerate(merged) if index < KEPT or entry.release in needed]
 
 
 def _merge_release(
-    name: str, setting: str, before: Sequence[StaticRelease], fresh: Sequence[CollectedFolders]
+    name: str, setting: str, old_entries: Sequence[StaticRelease], collected: Sequence[CollectedFolders]
 ) -> StaticRelease:
-    """Files from an earlier setting go, unless the release lacks the folder of the new one."""
-    missing = tuple(prefix for each in fresh for prefix in each.missing)
-    same = [each.files for each in before if each.setting == setting]
-    is_collected = bool(fresh or same)
-    earlier = [
-        {url: each.files[url] for url in each.files if not is_collected or url.startswith(missing)} for each in before
+    """Merge one release's files.  For each URL, a newly collected file wins over one in a catalog.
+
+    Files that were collected with an earlier [app.static] are dropped, except under a prefix whose new folder the
+    release lacks.
+    """
+    missing_prefixes = tuple(prefix for folders in collected for prefix in folders.missing)
+    with_same_setting = [entry.files for entry in old_entries if entry.setting == setting]
+    is_collected = bool(collected or with_same_setting)
+    fallbacks = [
+        {url: digest for url, digest in entry.files.items() if not is_collected or url.startswith(missing_prefixes)}
+        for entry in old_entries
     ]
     files: dict[str, str] = {}
-    for source in reversed([*(each.files for each in fresh), *same, *earlier]):
+    for source in reversed([*(folders.files for folders in collected), *with_same_setting, *fallbacks]):
         files |= source
-    used = max((each.used for each in before), default=0)
-    return StaticRelease(name, setting if is_collected else before[0].setting, used, files)
+    used = max((entry.used for entry in old_entries), default=0)
+    return StaticRelease(name, setting if is_collected else old_entries[0].setting, used, files)

@@ -1,7 +1,7 @@
 """Gives every machine the static files of the last releases, before any machine switches.
 
-Only the database nodes pass files on.  An application's machine may be taken over, and nobody else
-can tell what its build has made.  So its files stay on it.
+Only the database nodes pass files on.  An application's machine may be compromised, and no other machine can verify
+the output of its build.  So its files are served only by itself.
 """
 
 import base64
@@ -45,13 +45,13 @@ class StaticFiles:
             return False
         names = self.machines.present_names
         answers = await run_on_each(names, lambda name: self.machines.run_step(name, RequireStaticSetting()))
-        return any(ran.status != 0 for ran in answers.values())
+        return any(result.status != 0 for result in answers.values())
 
     async def sync_to_machines(self, release: str, *, is_new: bool) -> Problems:
         """Share the files on locked machines, and return why a new release must not start.
 
-        An earlier release may be older than the setting, and a rollback is urgent.  So these only
-        get a warning.
+        For a release that is not new, problems are only warnings: it may predate [app.static], and a rollback is
+        urgent.
         """
         if not self._folders:
             return {}
@@ -143,18 +143,18 @@ class StaticFiles:
         await run_on_each(inventories, self._warn_of_unknown_prefix)
 
     async def _warn_of_unknown_prefix(self, name: str) -> None:
-        ran = await self.machines.run_step(name, ReadEntrySettings())
+        result = await self.machines.run_step(name, ReadEntrySettings())
         # Without the file, the machine has no entry.
-        unknown = [prefix for prefix in self._folders if json.dumps(prefix) not in ran.out]
-        if unknown and ran.status == 0:
+        unknown = [prefix for prefix in self._folders if json.dumps(prefix) not in result.out]
+        if unknown and result.status == 0:
             text = f"The entry of {name} does not serve {unknown[0]} yet."
             self.machines.report(Caution(f"{text} Run `flightmode provision`."))
 
     async def _call_static_store(self, name: str, step: steps.MachineStep, stdin: bytes | None = None) -> str:
-        ran = await self.machines.run_step(name, step, stdin)
-        if ran.status != 0:
-            raise DeployUnfinished(f"{name} can't prepare the static files:\n{failure_output(ran)}")
-        return ran.out
+        result = await self.machines.run_step(name, step, stdin)
+        if result.status != 0:
+            raise DeployUnfinished(f"{name} can't prepare the static files:\n{failure_output(result)}")
+        return result.out
 
 
 def _select_release(inventories: Mapping[str, StaticInventory], release: str) -> dict[str, CollectedFolders]:

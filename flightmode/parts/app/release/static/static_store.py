@@ -28,21 +28,21 @@ CATALOG = "catalog"
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 
-def collect_releases(store: Path, asked: dict[str, Any]) -> dict[str, Any]:
+def collect_releases(store: Path, request: dict[str, Any]) -> dict[str, Any]:
     """Store the files of the target, and of other releases that lack them.  Return what is here."""
     try:
         catalog = read_catalog(store)
     except ValueError:
         # It is damaged.  This deploy builds a new one from the releases and the other machines.
         catalog = []
-    known = {each["release"] for each in catalog if each["setting"] == asked["setting"]}
-    wanted = {*asked["needed"], *(each["release"] for each in catalog)} - known
-    wanted.add(asked["target"])
-    found = {}
-    for name in sorted(wanted.intersection(asked["built"])):
+    known = {entry["release"] for entry in catalog if entry["setting"] == request["setting"]}
+    wanted = {*request["needed"], *(entry["release"] for entry in catalog)} - known
+    wanted.add(request["target"])
+    collected = {}
+    for name in sorted(wanted.intersection(request["built"])):
         release = store.parent / "releases" / name
-        found[name] = collect_release(store, release, asked["project_link"], asked["folders"])
-    return {"catalog": catalog, "found": found, "objects": os.listdir(store / "objects")}
+        collected[name] = collect_release(store, release, request["project_link"], request["folders"])
+    return {"catalog": catalog, "found": collected, "objects": os.listdir(store / "objects")}
 
 
 def collect_release(store: Path, release: Path, project_link: str, folders: dict[str, str]) -> dict[str, Any]:
@@ -50,7 +50,9 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
     release = Path(os.path.realpath(release))
     link = release / project_link
     project = Path(os.path.realpath(link)) if link.is_symlink() else release
-    paths, missing, outside = dict[str, Path](), list[str](), list[str]()
+    paths = dict[str, Path]()
+    missing = list[str]()
+    outside = list[str]()
     # A longer prefix comes later, and wins.
     for prefix, name in sorted(folders.items()):
         # Only in an image may the name be absolute.
@@ -70,16 +72,16 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
 
 def walk_folder(top: Path, trail: tuple[Path, ...], url: str) -> Iterator[tuple[str, Path | None]]:
     """Yield each file's URL and real path.  A link out of `top`, or to a dot file, has no path."""
-    for each in sorted(trail[-1].iterdir()):
-        if each.name.startswith("."):
+    for child in sorted(trail[-1].iterdir()):
+        if child.name.startswith("."):
             continue
-        real = Path(os.path.realpath(each)) if each.is_symlink() else each
-        if not real.is_relative_to(top) or any(p[0] == "." for p in real.relative_to(top).parts):
-            yield url + each.name, None
+        real = Path(os.path.realpath(child)) if child.is_symlink() else child
+        if not real.is_relative_to(top) or any(part[0] == "." for part in real.relative_to(top).parts):
+            yield url + child.name, None
         elif real.is_file():
-            yield url + each.name, real
+            yield url + child.name, real
         elif real.is_dir() and real not in trail:
-            yield from walk_folder(top, (*trail, real), f"{url}{each.name}/")
+            yield from walk_folder(top, (*trail, real), f"{url}{child.name}/")
 
 
 def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:
@@ -120,7 +122,7 @@ def unpack_objects(store: Path, packed: bytes) -> None:
     """Store the objects of an archive, each under the digest of what has arrived."""
     with tarfile.open(fileobj=io.BytesIO(packed), mode="r:gz") as archive:
         # PostgreSQL may use the same disk.
-        if 2 * sum(each.size for each in archive) > shutil.disk_usage(store).free:
+        if 2 * sum(member.size for member in archive) > shutil.disk_usage(store).free:
             sys.exit("the static files would take more than half of the disk's free space")
         add_objects(store, filter(None, map(archive.extractfile, archive)))
 
@@ -132,7 +134,7 @@ def install_catalog(store: Path, digest: str) -> None:
     publish_files(store, catalog)
     object_path(store, digest).replace(store / CATALOG)
     sync_disk(store)
-    used = {each for entry in catalog for each in entry["files"].values()}
+    used = {file_digest for entry in catalog for file_digest in entry["files"].values()}
     for path in (store / "objects").iterdir():
         if path.name not in used:
             path.unlink()
@@ -147,8 +149,9 @@ def publish_files(store: Path, catalog: list[dict[str, Any]]) -> None:
     tree before stays, because nginx may be in the middle of a look-up there.
     """
     current = os.path.basename(os.path.realpath(store.parent / "current"))
-    served, files = store / "served", dict[str, str]()
-    for entry in sorted(catalog, key=lambda each: (each["release"] != current, -each["used"])):
+    served = store / "served"
+    files = dict[str, str]()
+    for entry in sorted(catalog, key=lambda entry: (entry["release"] != current, -entry["used"])):
         for url, digest in entry["files"].items():
             if not url.startswith("/") or "/." in url:
                 sys.exit(f"the catalog of static files has the URL {url!r}")
@@ -176,10 +179,10 @@ def publish_files(store: Path, catalog: list[dict[str, Any]]) -> None:
 def is_published(store: Path, files: dict[str, str]) -> bool:
     """Whether the served tree has just these URLs, each as a hard link to its object."""
     served = str(store / "served")
-    digests = {each.stat().st_ino: each.name for each in os.scandir(store / "objects")}
+    digests = {entry.stat().st_ino: entry.name for entry in os.scandir(store / "objects")}
     paths = (f"{folder}/{name}" for folder, _, names in os.walk(served) for name in names)
-    found = {path.removeprefix(served): digests.get(os.lstat(path).st_ino) for path in paths}
-    return os.path.isdir(served) and found == files
+    published = {path.removeprefix(served): digests.get(os.lstat(path).st_ino) for path in paths}
+    return os.path.isdir(served) and published == files
 
 
 def read_catalog(store: Path) -> list[dict[str, Any]]:

@@ -16,26 +16,26 @@ from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
 
 
-def digest_static_setting(config: Config) -> str:
-    """Return what tells the catalogs of two values of [app.static] apart."""
-    return hashlib.sha256(json.dumps(sorted(config.app.static.items())).encode()).hexdigest()[:16]
-
-
 @dataclass(frozen=True, slots=True)
 class RequireStaticSetting(MachineStep):
+    """Succeed if the catalog's newest release was collected with today's [app.static]."""
+
     def render(self, config: Config, token: str) -> str:
-        return check_static_setting(config.app.instance.root, digest_static_setting(config))
+        root = config.app.instance.root
+        return sh(t"head -c 300 {root}/{STATIC}/{static_store.CATALOG} | grep -qF {digest_static_setting(config)}")
 
 
 @dataclass(frozen=True, slots=True)
 class CollectStaticFiles(MachineStep):
+    """Copy the releases' static files into the machine's store, and print its `StaticInventory`."""
+
     within_s = LONG_S
     built: tuple[Release, ...]
     needed: tuple[Release, ...]
     target: Release
 
     def render(self, config: Config, token: str) -> str:
-        asked = {
+        request = {
             "folders": config.app.static,
             "setting": digest_static_setting(config),
             "project_link": PROJECT_LINK,
@@ -43,12 +43,15 @@ class CollectStaticFiles(MachineStep):
             "needed": self.needed,
             "target": self.target,
         }
-        return call_static_store(config.app.instance.root, "collect", json.dumps(asked))
+        return call_static_store(config.app.instance.root, "collect", json.dumps(request))
 
 
 @dataclass(frozen=True, slots=True)
 class TransferStaticFiles(MachineStep):
-    """It only reads or adds objects, so it holds up no later deploy."""
+    """Print objects (`pack`), or store those on standard input (`unpack`, or `add` for a single one).
+
+    It only reads or adds objects, so it need not delay a later deploy as a `LockedStep` would.
+    """
 
     within_s = LONG_S
     action: Literal["pack", "unpack", "add"]
@@ -59,6 +62,8 @@ class TransferStaticFiles(MachineStep):
 
 @dataclass(frozen=True, slots=True)
 class InstallStaticCatalog(LockedStep):
+    """Make the object with this digest the catalog, serve its files, and delete all other objects."""
+
     digest: Digest
 
     def render_change(self, config: Config) -> str:
@@ -67,20 +72,22 @@ class InstallStaticCatalog(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class ReadEntrySettings(MachineStep):
+    """Print the settings of the machine's entry, which name the static prefixes that it serves."""
+
     def render(self, config: Config, token: str) -> str:
         return f"cat {entry_controller_settings.DIRECTORY}/{entry_controller_settings.SETTINGS}"
 
 
-def call_static_store(root: str, *words: str) -> str:
-    """Run one verb of `static_store.py` for the application in `root`."""
-    return join([*module_source_argv(static_store), f"{root}/{STATIC}", *words])
-
-
 def publish_static_files(root: str) -> str:
-    """Let the files of the release that has just become current win over those of the others."""
+    """Return the command that gives the new current release's files precedence over those of other releases."""
     return f"[ ! -e {root}/{STATIC}/{static_store.CATALOG} ] || {call_static_store(root, 'publish')}"
 
 
-def check_static_setting(root: str, setting: str) -> str:
-    """Succeed if the newest release of the catalog was collected with this setting."""
-    return sh(t"head -c 300 {root}/{STATIC}/{static_store.CATALOG} | grep -qF {setting}")
+def digest_static_setting(config: Config) -> str:
+    """Return a digest of [app.static].  The catalog records it, so that a changed setting is noticed."""
+    return hashlib.sha256(json.dumps(sorted(config.app.static.items())).encode()).hexdigest()[:16]
+
+
+def call_static_store(root: str, *words: str) -> str:
+    """Return the command that runs one verb of `static_store.py` for the application in `root`."""
+    return join([*module_source_argv(static_store), f"{root}/{STATIC}", *words])

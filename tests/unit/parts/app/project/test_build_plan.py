@@ -69,7 +69,8 @@ def test_included_files_are_read_as_people_save_them() -> None:
 
 @pytest.mark.parametrize("tool", SAMPLES)
 def test_a_lock_is_installed_by_its_tool_until_it_is_stale(tool: str) -> None:
-    sample, files = SAMPLES[tool], {"pyproject.toml": "[tool.ruff]", **read_sample(tool)}
+    sample = SAMPLES[tool]
+    files = {"pyproject.toml": "[tool.ruff]", **read_sample(tool)}
     plan = plan_build(make_project(files | {"requirements.txt": "hats==1.0"}))
     owner = {"uv": PackageInstaller.UV_SYNC, "pylock": PackageInstaller.UV_PIP}.get(tool, tool.partition("-")[0])
     assert (plan.package_list, plan.installer, plan.needs_git) == (sample.lock, owner, False)
@@ -119,7 +120,7 @@ _HATS = '{ name = "hats", specifier = ">=1"'
 
 def lock_locally(name: str, path: str, *needs: str) -> str:
     """Return a package of uv.lock with its copy of what was asked for."""
-    listed = ", ".join(f"{each} }}" for each in needs)
+    listed = ", ".join(f"{need} }}" for need in needs)
     return f"{_LOCAL.replace('NAME', name).replace('PATH', path)}requires-dist = [{listed}]\n"
 
 
@@ -147,7 +148,7 @@ def lock_locally(name: str, path: str, *needs: str) -> str:
                 "shop",
                 ".",
                 _HATS,
-                *(f'{{ name = "caps", marker = "extra == \'{each}\'"' for each in ("all", "web")),
+                *(f'{{ name = "caps", marker = "extra == \'{extra}\'"' for extra in ("all", "web")),
             ),
             id="an extra that hatchling has expanded",
         ),
@@ -190,9 +191,11 @@ def test_a_lock_of_an_older_pdm_is_installed_until_it_is_stale() -> None:
         plan_build(make_project(files | {"pyproject.toml": STANDARD}))
 
 
-@pytest.mark.parametrize(("asked", "specifier"), [("^3.12", "==3.*,>=3.12"), ("3.12", "==3.12"), (">=3.12", ">=3.12")])
-def test_poetry_reads_requires_python_in_its_own_way(asked: str, specifier: str) -> None:
-    files = {"pyproject.toml": STANDARD.replace(">=3.11", asked), "poetry.lock": ""}
+@pytest.mark.parametrize(
+    ("declared", "specifier"), [("^3.12", "==3.*,>=3.12"), ("3.12", "==3.12"), (">=3.12", ">=3.12")]
+)
+def test_poetry_reads_requires_python_in_its_own_way(declared: str, specifier: str) -> None:
+    files = {"pyproject.toml": STANDARD.replace(">=3.11", declared), "poetry.lock": ""}
     assert choose_python(make_project(files)).specifier == specifier
 
 

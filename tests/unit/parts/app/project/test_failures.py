@@ -36,8 +36,8 @@ def test_the_migration_that_has_failed_is_named() -> None:
     trace = TRACEBACK.format("alembic/runtime/migration.py")
     why = explain_migration(alembic + trace + ERROR, PATHS)
     assert (why.cause, why.hint) == (f"9c0a, Add hats: {ERROR}", f"sensible-editor {PATHS[2]}")
-    for done in (f"{django} OK\n", f"{django}3 rows\n OK\n", alembic):
-        assert explain_migration(done + TRACEBACK.format("fill.py") + ERROR, PATHS).cause == ERROR
+    for finished in (f"{django} OK\n", f"{django}3 rows\n OK\n", alembic):
+        assert explain_migration(finished + TRACEBACK.format("fill.py") + ERROR, PATHS).cause == ERROR
 
 
 def test_an_index_that_was_not_reached_is_not_said_to_lack_the_package() -> None:

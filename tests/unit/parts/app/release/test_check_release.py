@@ -22,7 +22,8 @@ from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.server_command import replace_server
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
+from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.source.builder import SourceBuilder
 from flightmode.parts.app.workers.rules.queues import list_heard_queues
 from tests.unit.parts.app.deploy.two_machines import Host, Site
@@ -58,7 +59,8 @@ async def test_a_missing_stylesheet_stops_a_first_deploy(monkeypatch: pytest.Mon
 
 async def test_only_the_first_deploy_after_a_restore_is_spared(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     site = Site(monkeypatch)
-    site.facts, site.cluster_dir = {"is_debug": True}, replace(site.cluster_dir, path=tmp_path / "flightmode.toml")
+    site.facts = {"is_debug": True}
+    site.cluster_dir = replace(site.cluster_dir, path=tmp_path / "flightmode.toml")
     site.cluster_dir.restore_marker.touch()
     await site.deploy("a")
     assert "DEBUG is on" in site.cautions
@@ -68,7 +70,8 @@ async def test_only_the_first_deploy_after_a_restore_is_spared(monkeypatch: pyte
 
 
 async def test_a_build_that_lacks_one_variable_names_all_of_them(site: Site) -> None:
-    site.facts, site.broken = {"missing": ["ONE", "TWO"]}, {"app.build"}
+    site.facts = {"missing": ["ONE", "TWO"]}
+    site.broken = {"app.build"}
     with pytest.raises(BuildFailed, match="does not load without ONE, TWO"):
         await site.deploy("b")
 
@@ -85,8 +88,8 @@ async def test_a_known_finding_only_warns_and_a_rollback_or_a_new_machine_is_not
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"keys": [1]}', "[" * 5000], ids=range(5))
 def test_an_answer_that_is_unreadable_is_no_success(text: str) -> None:
-    (found,) = judge_release([parse_facts("ams", MARK + text)], SETUP)
-    assert (found.text, found.is_sure) == ("Could not ask about anything on ams: the check gave no answer.", False)
+    (finding,) = judge_release([parse_facts("ams", MARK + text)], SETUP)
+    assert (finding.text, finding.is_sure) == ("Could not ask about anything on ams: the check gave no answer.", False)
 
 
 def test_an_answer_cannot_control_the_terminal() -> None:
@@ -109,13 +112,13 @@ def test_an_answer_cannot_control_the_terminal() -> None:
     ],
 )
 def test_only_what_is_surely_broken_or_unsafe_is_sure(facts: ReleaseFacts, sure: list[bool]) -> None:
-    assert [each.is_sure for each in judge_release([facts, facts], SETUP)] == sure
+    assert [finding.is_sure for finding in judge_release([facts, facts], SETUP)] == sure
 
 
 def test_machines_must_have_the_same_key() -> None:
-    one, other = (ReleaseFacts(keys=[KeyFact("KEY", [each], "", True, "KEY")]) for each in "12")
-    assert judge_release([one, one], SETUP) == []
-    assert [each.is_sure for each in judge_release([one, other], SETUP)] == [True]
+    first, other = (ReleaseFacts(keys=[KeyFact("KEY", [digest], "", True, "KEY")]) for digest in "12")
+    assert judge_release([first, first], SETUP) == []
+    assert [finding.is_sure for finding in judge_release([first, other], SETUP)] == [True]
 
 
 @pytest.mark.parametrize(
@@ -124,7 +127,7 @@ def test_machines_must_have_the_same_key() -> None:
 )
 def test_a_queue_needs_its_worker(workers: list[str] | None, sure: list[bool]) -> None:
     facts = ReleaseFacts(queues=[QueueFact("celery", "celery worker", True)])
-    assert [each.is_sure for each in judge_release([facts], replace(SETUP, workers=workers))] == sure
+    assert [finding.is_sure for finding in judge_release([facts], replace(SETUP, workers=workers))] == sure
 
 
 @pytest.mark.parametrize(
@@ -145,8 +148,8 @@ def test_only_the_servers_surroundings_run(tmp_path: Path, command: str, started
     (tmp_path / "src/start.sh").write_text('# It\'s gunicorn\ncd "$(dirname "$0")"\necho no\nexec gunicorn \\\n "$@"')
     script = replace_server(command, """sh -c 'echo "$PWD $A $*"' -""", tmp_path)
     assert script is not None
-    said = subprocess.check_output(["bash", "-c", script.text], cwd=tmp_path, text=True)
-    assert (said, script.is_exact) == (f"{tmp_path}{started}\n", is_exact)
+    output = subprocess.check_output(["bash", "-c", script.text], cwd=tmp_path, text=True)
+    assert (output, script.is_exact) == (f"{tmp_path}{started}\n", is_exact)
 
 
 @pytest.mark.parametrize("command", ["serve", "python migrate.py && serve"])
@@ -155,7 +158,7 @@ def test_nothing_runs_for_an_unknown_server(tmp_path: Path, command: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("workers", "said"),
+    ("workers", "expected"),
     [
         (["rq worker"], "stop: No worker listens on the rq queue mail or pdf,"),
         (["rq worker --name mail --url $QUEUE_URL other 2>&1"], "stop"),
@@ -174,18 +177,21 @@ def test_nothing_runs_for_an_unknown_server(tmp_path: Path, command: str) -> Non
         (["celery -A shop.worker worker -c 2 -Q mail,pdf"], "fine"),
     ],
 )
-def test_a_worker_must_listen_on_the_applications_queues(workers: list[str], said: str) -> None:
+def test_a_worker_must_listen_on_the_applications_queues(workers: list[str], expected: str) -> None:
     queue = QueueFact("celery" if "celery" in workers[0] else "rq", "work", True, ["mail", "pdf"], ["default"])
-    found = judge_release([ReleaseFacts(queues=[queue])], replace(SETUP, workers=workers))
-    assert next((f"{'stop' if each.is_sure else 'warn'}: {each}" for each in found), "fine").startswith(said)
+    findings = judge_release([ReleaseFacts(queues=[queue])], replace(SETUP, workers=workers))
+    assert next((f"{'stop' if finding.is_sure else 'warn'}: {finding}" for finding in findings), "fine").startswith(
+        expected
+    )
 
 
 def test_a_line_to_paste_names_its_file_and_is_never_wrapped() -> None:
     facts = ReleaseFacts(framework="django", settings_file="shop/base.py", keys=[KeyFact("KEY", [], "empty", True)])
-    facts.databases, facts.queues = [DatabaseFact("a", "sqlite", "other", True)], [QueueFact("rq", "rq worker", True)]
-    lines = [line for each in judge_release([facts], SETUP) for line in str(each).splitlines()[1:]]
+    facts.databases = [DatabaseFact("a", "sqlite", "other", True)]
+    facts.queues = [QueueFact("rq", "rq worker", True)]
+    lines = [line for finding in judge_release([facts], SETUP) for line in str(finding).splitlines()[1:]]
     assert '    in shop/base.py: import os; KEY = os.environ["KEY"]' in lines
-    assert [part.plain for each in lines for part in wrap_line(Text(each), 20)] == lines
+    assert [part.plain for line in lines for part in wrap_line(Text(line), 20)] == lines
 
 
 @pytest.mark.parametrize(("file", "line"), [("runtime.txt", "python-3.10"), ("web/.python-version", "3.10")])
@@ -207,13 +213,13 @@ async def test_a_long_build_says_where_its_output_is(site: Site, monkeypatch: py
 
 
 def test_a_wrapped_finding_stays_below_its_bullet() -> None:
-    assert [each.plain for each in wrap_line(Text("    - DEBUG is on"), 14, 4)] == ["    - DEBUG is", "      on"]
+    assert [line.plain for line in wrap_line(Text("    - DEBUG is on"), 14, 4)] == ["    - DEBUG is", "      on"]
 
 
 def test_a_package_that_failed_long_before_the_end_is_named(tmp_path: Path) -> None:
     (tmp_path / "log").write_text('pip wheel --no-cache-dir --use-pep517 "hats (==5.4)"\n' + "noise\n" * 7000)
-    said = subprocess.check_output(["sh", "-ec", render_log_excerpt("log")], cwd=tmp_path, text=True)
-    assert explain_build(said, "poetry.lock").cause == "hats==5.4 could not be compiled"
+    excerpt = subprocess.check_output(["sh", "-ec", render_log_excerpt("log")], cwd=tmp_path, text=True)
+    assert explain_build(excerpt, "poetry.lock").cause == "hats==5.4 could not be compiled"
 
 
 @pytest.mark.parametrize("command", ["worker", "worker-pool"])
@@ -226,5 +232,5 @@ def test_each_option_is_read_as_rq_reads_it(command: str) -> None:
 
 def test_a_variable_may_name_the_file_with_rqs_queues() -> None:
     facts = ReleaseFacts(queues=[QueueFact("rq", "work", True, ["mail"], ["default"])], given_names=["RQ_CONFIG"])
-    (found,) = judge_release([facts], replace(SETUP, workers=["rq worker"]))
-    assert (found.text[:13], found.is_sure) == ("Could not ask", False)
+    (finding,) = judge_release([facts], replace(SETUP, workers=["rq worker"]))
+    assert (finding.text[:13], finding.is_sure) == ("Could not ask", False)

@@ -52,7 +52,7 @@ def test_half_a_project_is_refused(tmp_path: Path) -> None:
     git(tmp_path, "commit", "-m", "Add a theme")
     with pytest.raises(ProjectUnfit) as refused:
         pack_release(tmp_path, "HEAD", APP)
-    assert [each.strip() for each in refused.value.message.splitlines()[1:-1]] == [
+    assert [line.strip() for line in refused.value.message.splitlines()[1:-1]] == [
         "theme is a submodule",
         "a.png is a Git LFS pointer",
         "shared is a link out of the project",
@@ -61,7 +61,7 @@ def test_half_a_project_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "secret",
-    [f"cluster/{each}" for each in ("secrets/app", "ca/ca.key", "secrets/owner-a", "cache/ams/tls/client.key")],
+    [f"cluster/{path}" for path in ("secrets/app", "ca/ca.key", "secrets/owner-a", "cache/ams/tls/client.key")],
 )
 def test_the_secrets_of_the_cluster_are_never_sent(tmp_path: Path, secret: str) -> None:
     commit(tmp_path, {"pyproject.toml": "", "cluster/flightmode.toml": "", "tests/ca.key": ""})
@@ -81,8 +81,8 @@ def test_an_absolute_link_must_lead_to_something_that_the_machines_have(tmp_path
 
 def test_another_database_makes_another_release_so_that_it_is_migrated(tmp_path: Path) -> None:
     commit(tmp_path, {"pyproject.toml": ""})
-    one, other = (pack_release(tmp_path, "HEAD", Application(database=name)) for name in "ab")
-    assert one.release != other.release
+    first, other = (pack_release(tmp_path, "HEAD", Application(database=name)) for name in "ab")
+    assert first.release != other.release
 
 
 def test_only_new_settings_change_the_name_of_a_release(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_a_lock_that_git_would_leave_out_is_refused(tmp_path: Path) -> None:
 
 
 def test_another_checkout_of_the_project_is_not_taken_for_it(tmp_path: Path) -> None:
-    shop, fix, other = (tmp_path / each for each in ("shop", "fix", "other"))
+    shop, fix, other = (tmp_path / name for name in ("shop", "fix", "other"))
     commit(shop, {"pyproject.toml": ""})
     commit(other, {"notes": ""})
     git(shop, "worktree", "add", str(fix))

@@ -22,7 +22,7 @@ from flightmode.parts.app.release.source.build_command_wrapper import wrap_comma
 from flightmode.parts.app.release.source.install_scripts import get_locked_uv, install_packages, install_tools
 from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.parts.app.release.source.reuse_bytecode import reuse_bytecode
-from flightmode.parts.app.release.source.steps import _render_build, distrust_builds
+from flightmode.parts.app.release.source.steps import Build, distrust_builds
 from flightmode.provision.release.package_lock import read_own_lock
 from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY
 from tests.unit.parts.app.machines.scratch import Scratch
@@ -53,7 +53,7 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
         (machine.root / "pythons" / python).mkdir(parents=True)
         (machine.root / "built" / release).write_text(f"{machine.root}/pythons/{python}/bin/python")
     assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["b"])).status == 0
-    assert [each.name for each in (machine.root / "pythons").iterdir()] == ["3.12.10"]
+    assert [path.name for path in (machine.root / "pythons").iterdir()] == ["3.12.10"]
 
 
 @pytest.mark.parametrize(
@@ -71,13 +71,14 @@ def test_no_installer_may_renew_the_lock(tool: str, words: str) -> None:
 
 
 def test_root_takes_only_the_locked_uv_and_never_runs_it(tmp_path: Path) -> None:
-    machine, locked = Scratch(tmp_path), get_locked_uv()
+    machine = Scratch(tmp_path)
+    locked = get_locked_uv()
     plan = plan_build(make_project({"requirements.txt": "", ".python-version": "3.14"}))
     script = install_tools(PRODUCTION, plan, None)
     assert "--require-hashes" in script
-    assert all(each in script for each in locked.wheels.values())
-    for each in (machine.root, tmp_path / "run"):
-        each.mkdir()
+    assert all(digest in script for digest in locked.wheels.values())
+    for directory in (machine.root, tmp_path / "run"):
+        directory.mkdir()
     machine.program("app/uv", "#!/bin/sh\ntouch $MACHINE/ran\n")
     machine.program("bin/systemd-run", '#!/bin/sh\necho "$@" >> $MACHINE/calls\n')
     digest = hashlib.sha256((machine.root / "uv").read_bytes()).hexdigest()
@@ -111,12 +112,12 @@ def test_a_project_gets_the_uv_that_it_requires(tmp_path: Path) -> None:
     files = read_sample("uv")
     files["pyproject.toml"] += '[tool.uv]\nrequired-version = "0.9.5"'
     calls = record_uv_calls(tmp_path, files)
-    assert [each.partition("--from uv==0.9.5 uv ")[2][:4] for each in calls] == ["venv", "sync"]
+    assert [call.partition("--from uv==0.9.5 uv ")[2][:4] for call in calls] == ["venv", "sync"]
 
 
 def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path) -> None:
     calls = record_uv_calls(tmp_path, {"requirements.txt": "gunicorn==20.1.0"})
-    assert ["--require-hashes" in each for each in calls[1:]] == [True, False]
+    assert ["--require-hashes" in call for call in calls[1:]] == [True, False]
     assert calls[-1].endswith("requirements.txt")
     assert "setuptools==80." in install_packages("/app", plan_build(make_project({"requirements.txt": ""})))
 
@@ -128,11 +129,12 @@ def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path)
 
 @pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
 def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
-    tool, calls = sample.partition("-")[0], record_uv_calls(tmp_path, read_sample(sample))
+    tool = sample.partition("-")[0]
+    calls = record_uv_calls(tmp_path, read_sample(sample))
     assert "--only-binary :all: --no-deps --require-hashes" in calls[-2]
     assert calls[-1].startswith(f"{tmp_path}/cache/installer/bin/{tool} ")
     script = install_packages("/app", plan_build(make_project(read_sample(sample))))
-    assert all(h in script for e in read_own_lock().installers[tool] for h in e.wheels.values())
+    assert all(h in script for package in read_own_lock().installers[tool] for h in package.wheels.values())
     # Linux limits one argument to 128 kB, and the whole build is one.
     assert len(script) < 50_000
 
@@ -140,7 +142,7 @@ def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sam
 def test_a_project_that_accepts_the_locked_uv_gets_no_other(tmp_path: Path) -> None:
     files = read_sample("uv")
     files["pyproject.toml"] += '[tool.uv]\nrequired-version = ">=0.5"'
-    assert [each.split()[0] for each in record_uv_calls(tmp_path, files)] == ["venv", "sync"]
+    assert [call.split()[0] for call in record_uv_calls(tmp_path, files)] == ["venv", "sync"]
 
 
 def test_pdm_does_not_judge_a_hash_that_it_has_forgotten(tmp_path: Path) -> None:
@@ -157,7 +159,8 @@ def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
 
 
 def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> None:
-    old, new = tmp_path / "old", tmp_path / "new"
+    old = tmp_path / "old"
+    new = tmp_path / "new"
     for home, value in ((old, 1), (new, 2)):
         home.mkdir()
         (home / "same.py").write_text("def f(): ...")
@@ -171,11 +174,11 @@ def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> Non
     (new / "added").mkdir()
     (new / "added/same.py").write_text("def f(): ...")
     left = reuse_bytecode(str(old), str(new), sys.implementation.cache_tag)
-    assert sorted(left) == [f"{new}/{each}.py" for each in ("added/same", "changed", "stale")]
+    assert sorted(left) == [f"{new}/{name}.py" for name in ("added/same", "changed", "stale")]
     code = "import same, changed, stale; print(changed.a, stale.a, same.f.__code__.co_filename)"
-    done = subprocess.run([sys.executable, "-vESc", code], cwd=new, capture_output=True, text=True, check=True)
-    assert done.stdout == f"2 2 {new}/same.py\n"
-    assert f".pyc matches {new}/same.py" in done.stderr
+    process = subprocess.run([sys.executable, "-vESc", code], cwd=new, capture_output=True, text=True, check=True)
+    assert process.stdout == f"2 2 {new}/same.py\n"
+    assert f".pyc matches {new}/same.py" in process.stderr
 
 
 @pytest.mark.parametrize("hook", ["bin/pre_compile", "bin/post_compile"])
@@ -196,10 +199,10 @@ def test_a_module_that_the_build_replaces_has_no_stale_bytecode(tmp_path: Path) 
     machine.program("app/uv", "#!/bin/sh\nmkdir -p .venv/bin; ln -sf /usr/bin/python3 .venv/bin/python; : > .venv/a.py")
     script = f"""mkdir {PRODUCTION.built_markers_dir} {tmp_path}/new && cd {tmp_path}/new || exit
 touch {PRODUCTION.last_python_file}
-{_render_build(config, "a", None)}
+{Build("a").render_sandboxed_part(config)}
 .venv/bin/python -BSc 'import mode; print(mode.DEBUG)'"""
     assert machine.sh(script).out == "0\n"
-    assert {each.name.partition(".")[0] for each in (tmp_path / "new").rglob("*.pyc")} == {"a", "mode"}
+    assert {path.name.partition(".")[0] for path in (tmp_path / "new").rglob("*.pyc")} == {"a", "mode"}
 
 
 @pytest.mark.parametrize("is_distrusted", [False, True])
@@ -219,7 +222,7 @@ echo -n "WHO = 'owner'" > mode.py; touch -d @5 mode.py {PRODUCTION.last_python_f
         assert machine.sh(distrust_builds(PRODUCTION)).status == 0
     assert (machine.root / "cache").exists() is not is_distrusted
     script = f"""cd {PRODUCTION.releases_dir}/new || exit
-{_render_build(config, "new", None)}
+{Build("new").render_sandboxed_part(config)}
 .venv/bin/python -BSc 'import mode; print(mode.WHO)'"""
     assert machine.sh(script).out == ("owner\n" if is_distrusted else "thief\n")
 

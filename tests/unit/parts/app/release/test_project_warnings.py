@@ -15,8 +15,8 @@ LISTS_FLASK = '[project]\ndependencies = ["flask"]'
 @pytest.mark.parametrize("jobs", ["", '\n[jobs.mail]\ncommand = "true"\nschedule = "0 3 * * *"'])
 def test_a_schedule_is_named_until_there_are_jobs(tmp_path: Path, jobs: str) -> None:
     project = make_project({"Procfile": "web: uvicorn main:app", "requirements.txt": "uvicorn", "crontab": ""})
-    said = " ".join(_find_warnings(parse_config(WITHOUT_ENTRY + jobs, name="it"), project, tmp_path))
-    assert ("The schedules of crontab" in said) == (not jobs)
+    warnings = " ".join(_find_warnings(parse_config(WITHOUT_ENTRY + jobs, name="it"), project, tmp_path))
+    assert ("The schedules of crontab" in warnings) == (not jobs)
 
 
 @pytest.mark.parametrize(
@@ -36,5 +36,5 @@ def test_a_list_in_a_folder_is_named_if_the_build_leaves_it_out(
     tmp_path: Path, files: dict[str, str], left_out: str
 ) -> None:
     project = make_project({"Procfile": "web: uvicorn main:app", "pyproject.toml": "[tool.ruff]"} | files)
-    said = " ".join(_find_warnings(parse_config(WITHOUT_ENTRY, name="it"), project, tmp_path))
-    assert f"leaves out {left_out}" in said if left_out else "leaves out" not in said
+    warnings = " ".join(_find_warnings(parse_config(WITHOUT_ENTRY, name="it"), project, tmp_path))
+    assert f"leaves out {left_out}" in warnings if left_out else "leaves out" not in warnings

@@ -34,8 +34,12 @@ NOT_COMPILED = "error: Failed to build `fast==1`"
 
 def make_survey(last_wheel: int = 12, unfit: tuple[int, ...] = (), uploaded: str = "") -> WheelSurvey:
     plain = SurveyedPackage("plain", "1", has_wheel=False)
-    packages = {n: (plain, SurveyedPackage("fast", "1", n <= last_wheel, uploaded)) for n in SURVEYED if n not in unfit}
-    return WheelSurvey(tuple(SurveyedPython(*each) for each in packages.items()), unfit)
+    packages = {
+        minor: (plain, SurveyedPackage("fast", "1", minor <= last_wheel, uploaded))
+        for minor in SURVEYED
+        if minor not in unfit
+    }
+    return WheelSurvey(tuple(SurveyedPython(*package) for package in packages.items()), unfit)
 
 
 @dataclass
@@ -50,29 +54,29 @@ class BuildingHost:
     current: str = ""
     is_half_built: bool = False
     news: list[object] = field(default_factory=list)
-    done: list[int | str] = field(default_factory=list)
+    actions: list[int | str] = field(default_factory=list)
 
     async def run(self, command: str, **_: object) -> RemoteCommandResult:
         if command.startswith("echo debian"):
             places = {"debian": self.debian, **self.has}
-            return RemoteCommandResult(0, "".join(f"{key} /python3.{n}\n" for key, n in places.items()), "")
+            return RemoteCommandResult(0, "".join(f"{key} /python3.{minor}\n" for key, minor in places.items()), "")
         if command.startswith("tail"):
-            self.done.append("survey")
+            self.actions.append("survey")
             return RemoteCommandResult(0, json.dumps(asdict(self.survey)), "")
         problem = self._step(command)
         return RemoteCommandResult(int(bool(problem)), problem, "")
 
     def _step(self, command: str) -> str:
         if command.endswith(install_scripts.HAS_BUILD_TOOLS):
-            return "" if "tools" in self.done else "no"
+            return "" if "tools" in self.actions else "no"
         if command.endswith(install_scripts.INSTALL_BUILD_TOOLS):
-            self.done.append("tools")
+            self.actions.append("tools")
         if "def reuse_bytecode" not in command:
             return self.survey_failure * ("def survey_wheels" in command)
-        minor = int(found[1]) if (found := re.search(r"==3\.(\d+)\.\*", command)) else self.debian
+        minor = int(match[1]) if (match := re.search(r"==3\.(\d+)\.\*", command)) else self.debian
         if minor != self.debian and not self.can_download:
             return f"{NO_PYTHON} 3.{minor}"
-        self.done.append(minor)
+        self.actions.append(minor)
         if minor < self.fails_from:
             return ""
         return TOO_OLD if minor in self.survey.unfit else self.failure * ("setuptools<81" not in command)
@@ -86,8 +90,8 @@ async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = 
     commit(home, {"requirements.txt": "fast==1", ".python-version": python})
     hosts = {"ams": ams, "fra": fra}
     machines = DeployMachines(CONFIG, {name: SshLink(CONFIG, host) for name, host in hosts.items()}, ams.news.append)
-    built = {name: frozenset(() if each.is_half_built else each.has) for name, each in hosts.items()}
-    machines.seen = {name: DeployMachineState(name, each.current, built=built[name]) for name, each in hosts.items()}
+    built = {name: frozenset(() if host.is_half_built else host.has) for name, host in hosts.items()}
+    machines.seen = {name: DeployMachineState(name, host.current, built=built[name]) for name, host in hosts.items()}
     builder = SourceBuilder(machines, "release", pack_release(home, "HEAD", CONFIG.app).archive)
     problems = await builder.build([name for name in hosts if "release" not in built[name]])
     return max((problem.text for problem in problems.values()), default="")
@@ -95,48 +99,53 @@ async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = 
 
 @pytest.mark.parametrize(("python", "minor"), [("", 12), (">=3.9", 12), ("<3.12", 11), (">=3.13", 14)])
 async def test_all_machines_get_the_newest_python_with_wheels(tmp_path: Path, python: str, minor: int) -> None:
-    ams, fra = BuildingHost(), BuildingHost(11)
+    ams = BuildingHost()
+    fra = BuildingHost(11)
     assert not await build(tmp_path, ams, fra, python)
-    assert (ams.done, fra.done) == (["survey", minor], [minor])
+    assert (ams.actions, fra.actions) == (["survey", minor], [minor])
 
 
 async def test_all_take_debians_python_if_one_cannot_download(tmp_path: Path) -> None:
-    ams, fra = BuildingHost(11), BuildingHost(11, can_download=False)
+    ams = BuildingHost(11)
+    fra = BuildingHost(11, can_download=False)
     assert not await build(tmp_path, ams, fra)
-    assert ams.done[-1] == fra.done[-1] == 11
+    assert ams.actions[-1] == fra.actions[-1] == 11
 
 
 async def test_a_running_application_keeps_its_python_without_a_survey(tmp_path: Path) -> None:
-    ams, fra = BuildingHost(), BuildingHost(11, {"live": 11})
+    ams = BuildingHost()
+    fra = BuildingHost(11, {"live": 11})
     assert not await build(tmp_path, ams, fra)
-    assert ams.done == fra.done == [11]
+    assert ams.actions == fra.actions == [11]
 
 
 @pytest.mark.parametrize(("can_download", "minor"), [(True, 10), (False, 13)])
 async def test_a_new_machine_follows_the_release(tmp_path: Path, can_download: bool, minor: int) -> None:
-    ams, fra = BuildingHost(can_download=can_download), BuildingHost(has={"release": 10, "live": 12})
+    ams = BuildingHost(can_download=can_download)
+    fra = BuildingHost(has={"release": 10, "live": 12})
     assert not await build(tmp_path, ams, fra)
-    assert (ams.done, fra.done) == ([minor], [])
+    assert (ams.actions, fra.actions) == ([minor], [])
 
 
 async def test_a_machine_that_had_to_take_its_own_python_does_not_lead(tmp_path: Path) -> None:
-    ams, fra = BuildingHost(has={"live": 13}), BuildingHost(has={"live": 14})
+    ams = BuildingHost(has={"live": 13})
+    fra = BuildingHost(has={"live": 14})
     assert not await build(tmp_path, ams, fra)
-    assert ams.done == fra.done == [14]
+    assert ams.actions == fra.actions == [14]
 
 
 @pytest.mark.parametrize(("python", "minor"), [("", 12), ("3.11", 11)])
 async def test_packages_raise_the_python_only_if_the_project_allows(tmp_path: Path, python: str, minor: int) -> None:
     ams, fra = (BuildingHost(11, {"live": 11}, survey=make_survey(unfit=(11,))) for _ in range(2))
     problem = await build(tmp_path, ams, fra, python)
-    assert (fra.done[-1], problem.endswith("fit Python 3.12, but not 3.11")) == (minor, bool(python))
+    assert (fra.actions[-1], problem.endswith("fit Python 3.12, but not 3.11")) == (minor, bool(python))
 
 
 @pytest.mark.parametrize("package", ["fast", "plain"])
 async def test_a_failed_compilation_gets_tools_and_then_a_hint(tmp_path: Path, package: str) -> None:
     ams, fra = (BuildingHost(has={"live": 13}, failure=NOT_COMPILED.replace("fast", package)) for _ in range(2))
     problem = await build(tmp_path, ams, fra)
-    assert fra.done == [13, "tools", 13]
+    assert fra.actions == [13, "tools", 13]
     assert ("fit Python 3.12" in problem) == (package == "fast")
 
 
@@ -152,7 +161,7 @@ def test_only_a_pin_leads_to_a_very_old_python() -> None:
 async def test_an_old_setup_py_gets_pkg_resources(tmp_path: Path) -> None:
     ams = BuildingHost(failure=f"{NOT_COMPILED}\nNo module named 'pkg_resources'")
     assert not await build(tmp_path, ams, BuildingHost(), "3.13")
-    assert ams.done == [13, 13]
+    assert ams.actions == [13, 13]
 
 
 @pytest.mark.parametrize(("day", "minor"), [("2021-04-06", 11), ("2024-09-30", 12), ("2024-10-08", 13), ("", 14)])
@@ -167,36 +176,37 @@ async def test_a_source_that_compiles_only_on_debians_python_gets_that(tmp_path:
     failure = NOT_COMPILED.replace("fast", "plain")
     ams, fra = (BuildingHost(11, survey=make_survey(14), failure=failure, fails_from=13) for _ in range(2))
     assert await build(tmp_path, ams, fra, python) == failure * bool(python)
-    assert ams.done[-1] == fra.done[-1] == minor
+    assert ams.actions[-1] == fra.actions[-1] == minor
 
 
 async def test_no_machine_changes_its_python_in_silence(tmp_path: Path) -> None:
-    ams, fra = (BuildingHost(each, {"live": each, "own": each}) for each in (11, 13))
+    ams, fra = (BuildingHost(minor, {"live": minor, "own": minor}) for minor in (11, 13))
     assert not await build(tmp_path, ams, fra)
     assert re.findall(r"(\w+) goes from Python (.*?),", str(ams.news)) == [("fra", "3.13 to 3.11")]
 
 
 def test_a_survey_leaves_the_log_of_the_failed_build() -> None:
     plan = plan_build(make_project({"requirements.txt": ""}))
-    assert CONFIG.app.instance.log_file not in source_steps.survey_wheels(CONFIG, "a", plan)
+    assert CONFIG.app.instance.log_file not in source_steps.SurveyWheels("a", plan).render_change(CONFIG)
 
 
 async def test_a_python_that_the_project_no_longer_allows_is_left(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(has={"live": 11}) for _ in range(2))
     assert not await build(tmp_path, ams, fra, ">=3.12")
-    assert fra.done == [12]
+    assert fra.actions == [12]
 
 
 async def test_a_machine_that_has_missed_a_deploy_does_not_lead(tmp_path: Path) -> None:
-    ams, fra = BuildingHost(has={"live": 10}, current="older"), BuildingHost(has={"live": 12})
+    ams = BuildingHost(has={"live": 10}, current="older")
+    fra = BuildingHost(has={"live": 12})
     assert not await build(tmp_path, ams, fra)
-    assert ams.done == fra.done == [12]
+    assert ams.actions == fra.actions == [12]
 
 
 async def test_the_remains_of_a_failed_build_do_not_choose(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(has={"release": 14, "live": 12}, is_half_built=True) for _ in range(2))
     assert not await build(tmp_path, ams, fra)
-    assert ams.done == fra.done == [12]
+    assert ams.actions == fra.actions == [12]
 
 
 @pytest.mark.parametrize("tool", SAMPLES)
@@ -214,7 +224,7 @@ def test_uv_tells_for_which_python_a_package_has_a_wheel(tmp_path: Path, capsys:
     uv = [find_uv_bin(), "--offline", "--no-config", f"--cache-dir={tmp_path}/cache"]
     assert survey_wheels(uv, [12, 13], [], ["--no-index", f"--find-links={tmp_path}", "fast"], []) == 0
     resolved = json.loads(capsys.readouterr().out)["resolved"]
-    assert [each["packages"][0]["has_wheel"] for each in resolved] == [True, False]
+    assert [python["packages"][0]["has_wheel"] for python in resolved] == [True, False]
 
 
 def test_uv_surveys_the_rest_if_a_source_does_not_build(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -226,16 +236,16 @@ def test_uv_surveys_the_rest_if_a_source_does_not_build(tmp_path: Path, capsys: 
     assert survey_wheels(uv, [12], [], ["--no-index", f"--find-links={tmp_path}", "fast", "old"], ["old==1"]) == 1
     failure, _, last = capsys.readouterr().out.strip().rpartition("\n")
     assert "`old==1`" in failure
-    assert [each["name"] for each in json.loads(last)["resolved"][0]["packages"]] == ["fast"]
+    assert [package["name"] for package in json.loads(last)["resolved"][0]["packages"]] == ["fast"]
 
 
-@pytest.mark.parametrize(("failure", "done"), [(NOT_COMPILED, ["tools", "survey", 12]), ("no uv", [13])])
+@pytest.mark.parametrize(("failure", "actions"), [(NOT_COMPILED, ["tools", "survey", 12]), ("no uv", [13])])
 async def test_the_other_packages_choose_if_one_fails_in_the_survey(
-    tmp_path: Path, failure: str, done: list[int | str]
+    tmp_path: Path, failure: str, actions: list[int | str]
 ) -> None:
     ams = BuildingHost(survey_failure=failure)
     assert not await build(tmp_path, ams, BuildingHost())
-    assert ams.done == done
+    assert ams.actions == actions
 
 
 async def test_the_first_failure_counts_if_debians_python_is_no_better(tmp_path: Path) -> None:
@@ -247,4 +257,4 @@ async def test_the_first_failure_counts_if_debians_python_is_no_better(tmp_path:
 async def test_debians_python_is_not_tried_if_the_packages_exclude_it(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(11, survey=make_survey(unfit=(11,)), failure=NOT_COMPILED) for _ in range(2))
     assert await build(tmp_path, ams, fra)
-    assert fra.done == [12, "tools", 12]
+    assert fra.actions == [12, "tools", 12]

@@ -31,11 +31,13 @@ from flightmode.parts.app.release.check.probe.facts import (
 from flightmode.parts.app.release.check.probe.loaded_process import LoadedProcess
 from flightmode.parts.app.release.check.probe.read_settings import read_settings
 from flightmode.parts.app.release.check.probe.server_command import replace_server
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseSetup, judge_release
+from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
+from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe
 
 SETUP = ReleaseSetup(["shop.test", "old.test"], "/home", "app.env")
-KEY, COMMITTED = "5f0c1e7a9b3d4c68a2e1", "a-key-that-all-can-read"
+KEY = "5f0c1e7a9b3d4c68a2e1"
+COMMITTED = "a-key-that-all-can-read"
 
 
 @pytest.fixture
@@ -46,11 +48,13 @@ def process(tmp_path: Path) -> LoadedProcess:
 
 
 def judge(facts: ReleaseFacts, setup: ReleaseSetup = SETUP) -> str:
-    return "\n".join(f"{'stop' if each.is_sure else 'warn'}: {each}" for each in judge_release([facts, facts], setup))
+    return "\n".join(
+        f"{'stop' if finding.is_sure else 'warn'}: {finding}" for finding in judge_release([facts, facts], setup)
+    )
 
 
 @pytest.mark.parametrize(
-    ("key", "constants", "said"),
+    ("key", "constants", "expected"),
     [
         (KEY, {"SECRET_KEY": COMMITTED}, ""),
         (COMMITTED, {}, "stop: The key SECRET_KEY is in git"),
@@ -59,11 +63,13 @@ def judge(facts: ReleaseFacts, setup: ReleaseSetup = SETUP) -> str:
     ],
 )
 def test_only_a_key_from_a_variable_passes(
-    process: LoadedProcess, key: str, constants: dict[str, str], said: str
+    process: LoadedProcess, key: str, constants: dict[str, str], expected: str
 ) -> None:
-    process.facts.framework, process.settings, process.constants = "flask", {"SECRET_KEY": key}, constants
+    process.facts.framework = "flask"
+    process.settings = {"SECRET_KEY": key}
+    process.constants = constants
     ask_keys(process)
-    assert judge(process.facts).partition(",")[0] == said
+    assert judge(process.facts).partition(",")[0] == expected
     assert key[:8] not in repr(process.facts)
 
 
@@ -78,9 +84,10 @@ def test_the_clusters_url_may_name_a_driver(
     process: LoadedProcess, monkeypatch: pytest.MonkeyPatch, host: str, outcome: str
 ) -> None:
     monkeypatch.setattr(ask_databases, "_identify_url", {"postgresql://here": "1", "postgresql://there": "2"}.get)
-    process.given["DATABASE_URL"], process.settings["url"] = "postgresql+asyncpg://here", f"postgres://{host}"
+    process.given["DATABASE_URL"] = "postgresql+asyncpg://here"
+    process.settings["url"] = f"postgres://{host}"
     ask_databases.ask_databases(process)
-    assert [each.outcome for each in process.facts.databases] == [outcome]
+    assert [database.outcome for database in process.facts.databases] == [outcome]
 
 
 def test_uploads_to_an_unknown_folder_are_named(process: LoadedProcess, tmp_path: Path) -> None:
@@ -93,16 +100,16 @@ def test_uploads_to_an_unknown_folder_are_named(process: LoadedProcess, tmp_path
 def test_a_folder_that_takes_no_file_stops(process: LoadedProcess) -> None:
     process.settings["UPLOAD_FOLDER"] = f"{process.request.archive}/photos"
     ask_folders(process)
-    assert [each.is_writable for each in process.facts.folders] == [False]
+    assert [folder.is_writable for folder in process.facts.folders] == [False]
     assert judge(ReleaseFacts(folders=[replace(process.facts.folders[0], is_used=True)])).startswith("stop")
 
 
 def test_the_remedy_for_a_folder_keeps_what_the_application_has_written(tmp_path: Path) -> None:
-    said = judge(ReleaseFacts(folders=[FolderFact("STATE_DIR", "data", False, True)]))
+    warning = judge(ReleaseFacts(folders=[FolderFact("STATE_DIR", "data", False, True)]))
     for folder, text in (("home", "written"), ("release", "committed")):
         (tmp_path / folder / "data").mkdir(parents=True)
         (tmp_path / folder / "data/orders").write_text(text)
-    words = ["bash", "-c", said.rpartition("build: ")[2]]
+    words = ["bash", "-c", warning.rpartition("build: ")[2]]
     subprocess.run(words, cwd=tmp_path / "release", env={"HOME": f"{tmp_path}/home"}, check=True)
     assert (tmp_path / "release/data/orders").read_text() == "written"
 
@@ -136,9 +143,9 @@ def test_the_packed_probe_loads_read_only_and_shows_no_output(process: LoadedPro
     (tmp_path / "web.py").write_text(code)
     (tmp_path / "probe.pyz").write_bytes(pack_probe())
     words = [sys.executable, f"{tmp_path}/probe.pyz", json.dumps(asdict(process.request))]
-    said = subprocess.check_output(words, cwd=tmp_path, env=process.given | {"PATH": os.defpath}, text=True)
-    facts = parse_facts("ams", said)
-    assert (facts.server, facts.load_error, KEY in said) == ("python", "", False)
+    output = subprocess.check_output(words, cwd=tmp_path, env=process.given | {"PATH": os.defpath}, text=True)
+    facts = parse_facts("ams", output)
+    assert (facts.server, facts.load_error, KEY in output) == ("python", "", False)
 
 
 @pytest.mark.parametrize(
@@ -155,7 +162,8 @@ def test_the_remedy_brings_the_driver_that_sqlalchemy_takes(
 ) -> None:
     wanted = sqlalchemy.make_url("postgresql://").get_driver_name()
     monkeypatch.setattr(ask_databases, "find_spec", lambda name: name != wanted)
-    process.given["DATABASE_URL"], process.settings["url"] = "postgresql://here", "sqlite:///shop.db"
+    process.given["DATABASE_URL"] = "postgresql://here"
+    process.settings["url"] = "sqlite:///shop.db"
     ask_databases.ask_databases(process)
     assert process.facts.missing_driver == wanted
     assert f'[app] add "{wanted}' in judge(process.facts)
@@ -163,7 +171,7 @@ def test_the_remedy_brings_the_driver_that_sqlalchemy_takes(
 
 def test_an_address_without_a_port_needs_no_change_of_the_code() -> None:
     facts = ReleaseFacts(databases=[DatabaseFact("engine", "postgresql", "fails", True, "port 5432 failed")])
-    facts.variables = [VariableFact(each, True) for each in ("DBHOST", "DBNAME", "DBUSER", "DBPASS")]
+    facts.variables = [VariableFact(name, True) for name in ("DBHOST", "DBNAME", "DBUSER", "DBPASS")]
     assert judge(facts).endswith('[app.environment] PGPORT = "{database.port}"')
 
 
@@ -171,7 +179,8 @@ def test_a_remedy_names_flasks_setting_and_its_file(
     process: LoadedProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "defaults.py").touch()
-    app, names = flask.Flask("shop"), {"SQLALCHEMY_DATABASE_URI": "sqlite:///shop.db"}
+    app = flask.Flask("shop")
+    names = {"SQLALCHEMY_DATABASE_URI": "sqlite:///shop.db"}
     app.config.update(names)
     process.lost_modules = [{"__name__": "defaults", "__file__": f"{tmp_path}/defaults.py", **names}]
     process.given["DATABASE_URL"] = "postgresql://here"
@@ -193,8 +202,9 @@ def test_a_remedy_names_flasks_setting_and_its_file(
 def test_the_engine_is_spelled_as_the_project_does(process: LoadedProcess, tmp_path: Path, use: str, word: str) -> None:
     (tmp_path / "base.py").write_text(f'kind = os.getenv("DB_ENGINE")\n{use}')
     process.lost_modules = [{"__name__": "base", "__file__": f"{tmp_path}/base.py"}]
-    process.given["DATABASE_URL"], process.settings["url"] = "postgresql://here", "sqlite:///shop.db"
-    process.facts.variables = [VariableFact(each, True) for each in ("DB_ENGINE", "DATABASE_URL")]
+    process.given["DATABASE_URL"] = "postgresql://here"
+    process.settings["url"] = "sqlite:///shop.db"
+    process.facts.variables = [VariableFact(name, True) for name in ("DB_ENGINE", "DATABASE_URL")]
     ask_databases.ask_databases(process)
     assert f'DB_ENGINE = "{word}"' in judge(replace(process.facts, framework="django"))
 
@@ -204,8 +214,8 @@ def test_a_sqlite_file_that_stops_the_load_gets_a_remedy_that_works(process: Loa
     (tmp_path / "probe.pyz").write_bytes(pack_probe())
     given = process.given | {"PATH": os.defpath, "HOME": str(tmp_path)}
     words = [sys.executable, f"{tmp_path}/probe.pyz", json.dumps(asdict(process.request))]
-    said = judge(parse_facts("ams", subprocess.check_output(words, cwd=tmp_path, env=given, text=True)))
-    line = said.partition("start of build: ")[2].splitlines()[0]
+    text = judge(parse_facts("ams", subprocess.check_output(words, cwd=tmp_path, env=given, text=True)))
+    line = text.partition("start of build: ")[2].splitlines()[0]
     subprocess.run(["bash", "-c", f'{line} && "$0" web.py', sys.executable], cwd=tmp_path, env=given, check=True)
     assert (tmp_path / "tasks.db").stat().st_size
 
@@ -243,14 +253,14 @@ def test_a_folder_that_the_release_cannot_make_is_named(
     monkeypatch.setattr(f"{ask_folders.__module__}._takes_file", lambda _: False)
     process.settings = {"BASE_DIR": tmp_path, "EXPORT_DIR": tmp_path / "exports", "STATIC_DIR": tmp_path / "static"}
     ask_folders(process)
-    assert [each.setting for each in process.facts.folders] == ["EXPORT_DIR"]
+    assert [folder.setting for folder in process.facts.folders] == ["EXPORT_DIR"]
 
 
 REAL = "q7Rk2mVx9LpZ4tYb8Nw3"
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "said"),
+    ("name", "value", "expected"),
     [
         ("FIELD_ENCRYPTION_KEY", REAL, "stop: The key FIELD_ENCRYPTION_KEY is in git, so others can decrypt"),
         ("FERNET_KEYS", [REAL], "stop"),
@@ -271,14 +281,14 @@ REAL = "q7Rk2mVx9LpZ4tYb8Nw3"
         ("EMAIL_HOST_PASSWORD", "hats", ""),
     ],
 )
-def test_other_secrets_must_not_come_from_git(process: LoadedProcess, name: str, value: object, said: str) -> None:
+def test_other_secrets_must_not_come_from_git(process: LoadedProcess, name: str, value: object, expected: str) -> None:
     committed = [REAL, "/etc/shop/key.pem", "sk_test_4eC39HqLyjWDarjt", "HTTP_X_CSRFTOKEN_NAME", "hats", ""]
     Path(process.request.archive).write_bytes(gzip.compress(repr(committed).encode()))
     process.settings = {"SECRET_KEY": KEY, name: value}
     ask_keys(process)
-    found = judge(process.facts)
-    assert found.startswith(said) if said else not found
-    assert "openssl" not in found
+    text = judge(process.facts)
+    assert text.startswith(expected) if expected else not text
+    assert "openssl" not in text
 
 
 def fail_database(error: str, *, has_backend: bool = True) -> list[DatabaseFact]:
@@ -304,9 +314,9 @@ def fail_database(error: str, *, has_backend: bool = True) -> list[DatabaseFact]
     ],
 )
 def test_a_remedy_appears_only_when_its_cause_was_seen(facts: ReleaseFacts, remedy: str) -> None:
-    (found,) = judge_release([replace(facts, framework="django")], replace(SETUP, environment={"KIND": "pg"}))
-    assert remedy in "".join(found.remedy) if remedy else not found.remedy
-    assert "before its migration" not in found.text
+    (finding,) = judge_release([replace(facts, framework="django")], replace(SETUP, environment={"KIND": "pg"}))
+    assert remedy in "".join(finding.remedy) if remedy else not finding.remedy
+    assert "before its migration" not in finding.text
 
 
 @pytest.mark.parametrize(
@@ -318,8 +328,8 @@ def test_a_remedy_appears_only_when_its_cause_was_seen(facts: ReleaseFacts, reme
     ],
 )
 def test_no_folder_of_one_machine_is_offered_for_uploads(facts: ReleaseFacts) -> None:
-    said = judge(facts)
-    assert ("in a bucket" in said, "/home" in said, "~/" in said) == (True, False, False)
+    text = judge(facts)
+    assert ("in a bucket" in text, "/home" in text, "~/" in text) == (True, False, False)
 
 
 def test_the_probe_knows_an_images_archive() -> None:

@@ -62,7 +62,7 @@ class StaticBed:
 
     def read_served(self, name: str) -> dict[str, str]:
         top = self.hosts[name].root / "static/served/s"
-        return {str(e.relative_to(top)): e.read_text() for e in top.rglob("*") if e.is_file()}
+        return {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
 
 
 @pytest.mark.slow
@@ -82,7 +82,7 @@ async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path
     assert bed.read_served("fra") == shared | {"same": "2", "x": "b"}
 
     def read_times() -> set[float]:
-        return {(e.root / "static/served/s/same").stat().st_mtime for e in bed.hosts.values()}
+        return {(host.root / "static/served/s/same").stat().st_mtime for host in bed.hosts.values()}
 
     assert len(read_times()) == 2
     bed.switch("ams", "b")
@@ -132,13 +132,13 @@ async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monke
 
 def test_the_served_tree_is_built_again_only_if_it_differs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(static_store, "sync_disk", lambda _: None)
-    write_files(tmp_path / "objects", {each * 64: each for each in "12"})
+    write_files(tmp_path / "objects", {digit * 64: digit for digit in "12"})
     served = tmp_path / "served"
 
     def publish(**files: str) -> str:
         digests = {f"/s/{name}": text * 64 for name, text in files.items()}
         publish_files(tmp_path, [{"release": "a", "used": 1, "files": digests}])
-        assert {each.name: each.read_text() for each in (served / "s").iterdir()} == files
+        assert {path.name: path.read_text() for path in (served / "s").iterdir()} == files
         return served.readlink().name
 
     assert publish(a="1", b="1") == publish(a="1", b="1") != publish(a="2", b="1") != publish(a="2")
@@ -148,8 +148,8 @@ def test_the_served_tree_is_built_again_only_if_it_differs(tmp_path: Path, monke
 
 def test_the_served_tree_follows_the_current_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(static_store, "sync_disk", lambda _: None)
-    write_files(tmp_path / "static/objects", {each * 64: each for each in "12"})
-    catalog = [{"release": each, "used": int(each), "files": {"/a": each * 64}} for each in "12"]
+    write_files(tmp_path / "static/objects", {digit * 64: digit for digit in "12"})
+    catalog = [{"release": digit, "used": int(digit), "files": {"/a": digit * 64}} for digit in "12"]
     for release in "121":
         (tmp_path / "current").unlink(missing_ok=True)
         (tmp_path / "current").symlink_to(release)
@@ -158,7 +158,8 @@ def test_the_served_tree_follows_the_current_release(tmp_path: Path, monkeypatch
 
 
 def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path) -> None:
-    release, store = tmp_path / "release", tmp_path / "store"
+    release = tmp_path / "release"
+    store = tmp_path / "store"
     (store / "objects").mkdir(parents=True)
     files = ("settings.py", "files/css/a.css", "files/.env", "files/.git/config")
     write_files(release / "backend", dict.fromkeys(files, "text"))
@@ -169,20 +170,20 @@ def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path)
     for name, target in (links | leaks | {"away": "../../home", "all": "."}).items():
         (release / "backend" / name).symlink_to(target)
     folders = {"/s/": "files", "/away/": "away", "/all/": "all", "/no/": "settings.py"}
-    found = collect_release(store, release, PROJECT_LINK, folders)
-    assert sorted(found["files"]) == ["/s/b.css", "/s/css/a.css"]
-    assert found["outside"] == ["/s/code", "/s/env", "/s/up"]
-    assert found["missing"] == ["/all/", "/away/", "/no/"]
+    collected = collect_release(store, release, PROJECT_LINK, folders)
+    assert sorted(collected["files"]) == ["/s/b.css", "/s/css/a.css"]
+    assert collected["outside"] == ["/s/code", "/s/env", "/s/up"]
+    assert collected["missing"] == ["/all/", "/away/", "/no/"]
 
 
 def test_failed_deploys_never_push_out_the_previous_release() -> None:
     stored = tuple(StaticRelease(name, "set", at, {}) for at, name in enumerate("abcdefgh"))
     catalog = merge_catalogs([StaticInventory(stored)], "set", ["b", "c", "h"])
-    assert "".join(each.release for each in catalog) == "hcbgf"
+    assert "".join(entry.release for entry in catalog) == "hcbgf"
 
 
 def test_files_of_an_earlier_setting_stay_only_where_the_new_folder_is_missing() -> None:
     stored = tuple(StaticRelease(name, "old", 1, {"/s/old": "1"}) for name in "abc")
-    found = {"a": CollectedFolders({"/s/new": "2"}), "b": CollectedFolders({}, ("/s/",))}
-    catalog = merge_catalogs([StaticInventory(stored, found, frozenset("12"))], "new", ["a"])
-    assert [(e.release, *e.files) for e in catalog] == [("a", "/s/new"), ("b", "/s/old")]
+    collected = {"a": CollectedFolders({"/s/new": "2"}), "b": CollectedFolders({}, ("/s/",))}
+    catalog = merge_catalogs([StaticInventory(stored, collected, frozenset("12"))], "new", ["a"])
+    assert [(entry.release, *entry.files) for entry in catalog] == [("a", "/s/new"), ("b", "/s/old")]

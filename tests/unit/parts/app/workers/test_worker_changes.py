@@ -24,7 +24,7 @@ from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
 from flightmode.parts.app.release.check.steps import pack_probe
-from flightmode.parts.app.release.source.steps import build_release
+from flightmode.parts.app.release.source.steps import Build
 from flightmode.parts.app.workers.steps import FINISH_TASKS
 from flightmode.parts.jobs.provision.units import SUPERVISOR
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
@@ -86,7 +86,7 @@ def test_all_that_runs_the_application_has_its_tmp_on_the_disk() -> None:
     for config in (CONFIG, site):
         run = scripts.OneOffRun(config.app.instance, "a", "token")
         texts += [scripts.start_command(config, run, has_terminal=False)]
-        texts += [build_release(config, "a"), run_migration(config, "a", "a.1")]
+        texts += [Build("a").render_change(config), run_migration(config, "a", "a.1")]
     for text in texts:
         instance = site.app.instance if f"User={site.app.instance.user}" in text else PRODUCTION
         assert f"BindPaths={instance.temporary_dir}/" in text

@@ -37,7 +37,8 @@ _QUESTIONS = {
 
 def ask_application(process: LoadedProcess, words: list[str]) -> None:
     """Fill `process.facts`.  An application that fails on its way is asked about what it has set up until then."""
-    facts, failure = process.facts, None
+    facts = process.facts
+    failure = None
     # These references keep the application's objects alive.
     kept: list[object] = []
     process.watch_load()
@@ -48,8 +49,9 @@ def ask_application(process: LoadedProcess, words: list[str]) -> None:
     except BaseException as error:
         kept += [error, *(frame.f_globals for frame, _ in traceback.walk_tb(error.__traceback__))]
         if not isinstance(error, BeganToServe):
-            failure, facts.load_error = error, type(error).__name__
-    process.lost_modules = [each for each in kept if type(each) is dict]
+            failure = error
+            facts.load_error = type(error).__name__
+    process.lost_modules = [item for item in kept if type(item) is dict]
     process.index_objects()
     try:
         read_settings(process)
@@ -80,7 +82,7 @@ def _ask_question(process: LoadedProcess, subject: str, question: Callable[[Load
 
 def _note_failure(process: LoadedProcess, error: BaseException) -> None:
     facts = process.facts
-    own = [each for each in traceback.extract_tb(error.__traceback__) if process.is_own_file(each.filename)]
+    own = [frame for frame in traceback.extract_tb(error.__traceback__) if process.is_own_file(frame.filename)]
     where = f" ({process.shorten_path(own[-1].filename)}, line {own[-1].lineno})" if own else ""
     facts.load_error = process.describe_error(error) + where
     facts.missing = find_missing_variables(process, error)
@@ -92,7 +94,7 @@ def _note_failure(process: LoadedProcess, error: BaseException) -> None:
         facts.missing_module = error.name or ""
     if process.sqlite_files and re.search("unable to open database file|readonly database", str(error)):
         modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
-        if not any(each.startswith(("django.db.backends", "sqlalchemy", "peewee")) for each in modules):
+        if not any(module.startswith(("django.db.backends", "sqlalchemy", "peewee")) for module in modules):
             facts.refused_sqlite = process.shorten_path(process.sqlite_files[-1])
     for cause in (error, error.__cause__):
         # Linux checks the mode of an existing file before it sees the read-only mount.

@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, Tuple
 from urllib.parse import unquote, urlsplit
 
 from .facts import READ_ONLY_OPTION, DatabaseFact
@@ -23,36 +23,45 @@ _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pg8000")
 _DJANGO_BACKEND = "django.db.backends.postgresql"
 _OTHER_BACKENDS = {"mysql": "mysql", "oracle": "oracle", "sqlite3": "sqlite", "spatialite": "sqlite"}
 
+_Target = Tuple[str, str, bool, Callable[[], str]]
+"""A connection: its setting, its database system, whether it is the main one, and a function that returns the
+server's system identifier."""
+
 
 def ask_databases(process: LoadedProcess) -> None:
     """Note where each connection leads.  Raises an error if the cluster itself does not answer."""
-    facts, is_django = process.facts, process.facts.framework == "django"
+    facts = process.facts
+    is_django = process.facts.framework == "django"
     facts.has_async_engine = bool(process.find_instances("sqlalchemy.ext.asyncio", "AsyncEngine"))
     drivers = _list_fitting_drivers(process)
     facts.missing_driver = "" if any(map(find_spec, drivers)) else drivers[0]
-    engines = (each.name for each in facts.variables if re.fullmatch(r"\w*(DB|DATABASE|SQL)_?ENGINE", each.name))
-    facts.engine_variables = {each: _find_engine_word(process, each) for each in engines}
-    found = list(_list_django(process) if is_django else _list_engines(process))
+    engines = (
+        variable.name for variable in facts.variables if re.fullmatch(r"\w*(DB|DATABASE|SQL)_?ENGINE", variable.name)
+    )
+    facts.engine_variables = {engine: _find_engine_word(process, engine) for engine in engines}
+    targets = list(_list_django(process) if is_django else _list_engines(process))
     urls = list(_list_urls(process))
     facts.url_setting = urls[0][0] if len(urls) == 1 else ""
-    if not found and not is_django:
-        found = urls
-        if process.sqlite_files or any("sqlite3" in each for each in process.list_own_modules().values()):
-            found = found or [("the module sqlite3", "sqlite", False, str)]
-        if not found:
+    if not targets and not is_django:
+        targets = urls
+        if process.sqlite_files or any("sqlite3" in names for names in process.list_own_modules().values()):
+            targets = targets or [("the module sqlite3", "sqlite", False, str)]
+        if not targets:
             facts.unasked.append("the database: the application sets up no known connection while it loads")
     facts.databases += [
-        DatabaseFact(name, kind, "other", main) for name, kind, main, _ in found if kind != "postgresql"
+        DatabaseFact(name, kind, "other", main) for name, kind, main, _ in targets if kind != "postgresql"
     ]
-    found = [each for each in found if each[1] == "postgresql"]
-    for fact in facts.databases if found and not is_django else ():
+    targets = [target for target in targets if target[1] == "postgresql"]
+    for fact in facts.databases if targets and not is_django else ():
         fact.is_main = False
     with _allow_writable_sessions():
         # [app.environment] may have given it the scheme of a driver.
-        ours = _identify_url("postgresql:" + process.given["DATABASE_URL"].partition(":")[2]) if found else ""
-        for name, kind, is_main, identify in found:
+        cluster_id = _identify_url("postgresql:" + process.given["DATABASE_URL"].partition(":")[2]) if targets else ""
+        for name, kind, is_main, identify in targets:
             try:
-                facts.databases.append(DatabaseFact(name, kind, "ours" if identify() == ours else "other", is_main))
+                facts.databases.append(
+                    DatabaseFact(name, kind, "ours" if identify() == cluster_id else "other", is_main)
+                )
             except Exception as error:
                 facts.databases.append(DatabaseFact(name, kind, "fails", is_main, process.describe_error(error)))
 
@@ -70,10 +79,10 @@ def _allow_writable_sessions() -> Iterator[None]:
 
 def _find_engine_word(process: LoadedProcess, variable: str) -> str:
     """A module that reads the variable may compare it with a word of its own, or join it to Django's package."""
-    sources = ("".join(linecache.getlines(each["__file__"])) for each in process.list_own_modules().values())
-    source = "".join(each for each in sources if variable in each)
-    if found := re.search(r"""(?:==|\bin|\bcase)[ (\[{]*["'](postgres(?:ql)?|pg|pg?sql)["']""", source):
-        return found[1]
+    sources = ("".join(linecache.getlines(names["__file__"])) for names in process.list_own_modules().values())
+    source = "".join(text for text in sources if variable in text)
+    if match := re.search(r"""(?:==|\bin|\bcase)[ (\[{]*["'](postgres(?:ql)?|pg|pg?sql)["']""", source):
+        return match[1]
     return "postgresql" if re.search(r"django\.db\.backends\.\W", source) else _DJANGO_BACKEND
 
 
@@ -89,10 +98,11 @@ def _list_fitting_drivers(process: LoadedProcess) -> list[str]:
     return ["psycopg2", *_DRIVERS]
 
 
-def _list_django(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+def _list_django(process: LoadedProcess) -> Iterator[_Target]:
     connections = import_module("django.db").connections
     for alias in connections:
-        name, engine = f'DATABASES["{alias}"]', process.settings["DATABASES"][alias]["ENGINE"]
+        name = f'DATABASES["{alias}"]'
+        engine = process.settings["DATABASES"][alias]["ENGINE"]
         if not str(engine).endswith(".dummy"):
             try:
                 kind = connections[alias].vendor
@@ -127,23 +137,23 @@ def _explain_backend_failure(process: LoadedProcess, setting: str, engine: str, 
     return fact
 
 
-def _list_engines(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+def _list_engines(process: LoadedProcess) -> Iterator[_Target]:
     for engine in process.find_instances("sqlalchemy.engine", "Engine"):
         yield "SQLAlchemy's engine", engine.dialect.name, True, partial(_identify_engine, engine)
     for kind in ("Sqlite", "MySQL", "Postgresql"):
-        for each in process.find_instances("peewee", f"{kind}Database"):
-            if each.database:
-                yield "peewee's database", kind.lower(), True, partial(_identify_connection, each)
+        for database in process.find_instances("peewee", f"{kind}Database"):
+            if database.database:
+                yield "peewee's database", kind.lower(), True, partial(_identify_connection, database)
 
 
-def _list_urls(process: LoadedProcess) -> Iterator[tuple[str, str, bool, Callable[[], str]]]:
+def _list_urls(process: LoadedProcess) -> Iterator[_Target]:
     """Yield the addresses in the settings, for an application that connects later."""
     for name, value in {**process.constants, **process.settings}.items():
-        found = re.match(r"(postgres|sqlite|mysql)[\w+]*://(.*)", value) if type(value) is str else None
-        if found and "test" not in name.lower():
-            kind = found[1].replace("postgres", "postgresql")
+        match = re.match(r"(postgres|sqlite|mysql)[\w+]*://(.*)", value) if type(value) is str else None
+        if match and "test" not in name.lower():
+            kind = match[1].replace("postgres", "postgresql")
             # Each driver has its own options.
-            identify = partial(_identify_url, f"postgresql://{found[2].partition('?')[0]}")
+            identify = partial(_identify_url, f"postgresql://{match[2].partition('?')[0]}")
             yield name, kind, name in process.settings and "?" not in value, identify
 
 
@@ -164,7 +174,7 @@ def _identify_engine(engine: Any) -> str:
 
 
 def _identify_url(url: str) -> str:
-    drivers = sorted(_DRIVERS, key=lambda each: each not in sys.modules)
+    drivers = sorted(_DRIVERS, key=lambda name: name not in sys.modules)
     driver = import_module(next(filter(find_spec, drivers), "psycopg"))
     if driver.__name__ == "asyncpg":
         return asyncio.run(_identify_by_asyncpg(driver, url))

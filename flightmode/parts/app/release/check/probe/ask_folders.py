@@ -26,8 +26,8 @@ def ask_folders(process: LoadedProcess) -> None:
         _ask_django_storages(process)
     else:
         _ask_named_folders(process)
-    is_named = process.facts.folders or any(each.startswith("uploads") for each in process.facts.unasked)
-    if not is_named and any(_UPLOAD_HELPERS & {*each} for each in process.list_own_modules().values()):
+    is_named = process.facts.folders or any(subject.startswith("uploads") for subject in process.facts.unasked)
+    if not is_named and any(_UPLOAD_HELPERS & {*names} for names in process.list_own_modules().values()):
         process.facts.unasked.append("uploads: no setting names their folder, and the project's folders are read-only")
     _ask_missing_folders(process)
 
@@ -52,17 +52,18 @@ def _ask_named_folders(process: LoadedProcess) -> None:
 
 
 def _ask_django_storages(process: LoadedProcess) -> None:
-    module, own = import_module("django.core.files.storage"), process.list_own_modules()
+    module = import_module("django.core.files.storage")
+    own = process.list_own_modules()
     has_root = bool(process.settings["MEDIA_ROOT"])
-    fields = [each for model in list_django_models() for each in model._meta.fields if hasattr(each, "storage")]
+    fields = [field for model in list_django_models() for field in model._meta.fields if hasattr(field, "storage")]
     # A package may bring a file field that the project never fills.
-    storages = [(each.storage, str(each), has_root or each.model.__module__ in own) for each in fields]
+    storages = [(field.storage, str(field), has_root or field.model.__module__ in own) for field in fields]
     is_imported = any(value is module.default_storage for names in own.values() for value in names.values())
     is_overridden = import_module("django.conf").settings.is_overridden
     process.facts.storage_settings = [name for name in _STORAGE_SETTINGS if is_overridden(name)]
     if is_imported or has_root:
         storages.append((module.default_storage, "", is_imported))
-    for storage, field, is_used in sorted(storages, key=lambda each: not each[2]):
+    for storage, field, is_used in sorted(storages, key=lambda entry: not entry[2]):
         if isinstance(storage, module.FileSystemStorage):
             name = "MEDIA_ROOT" if storage is module.default_storage else f"the storage of {field}"
             _try_folder(process, name, storage.location, is_used=is_used)
@@ -75,7 +76,7 @@ def _ask_django_storages(process: LoadedProcess) -> None:
 
 def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool) -> None:
     shown = process.shorten_path(path)
-    if all(each.path != shown for each in process.facts.folders):
+    if all(folder.path != shown for folder in process.facts.folders):
         has_code = os.path.exists(f"{path}/__init__.py") or os.path.exists(f"{path}/manage.py")
         process.facts.folders.append(FolderFact(setting, shown, _takes_file(path), is_used, has_code=has_code))
 
@@ -84,7 +85,9 @@ def _takes_file(path: str) -> bool:
     """A missing folder counts if it can be made."""
     folder = Path(os.path.realpath(path))
     try:
-        with tempfile.TemporaryFile(dir=next(each for each in (folder, *folder.parents) if each.exists())) as file:
+        with tempfile.TemporaryFile(
+            dir=next(parent for parent in (folder, *folder.parents) if parent.exists())
+        ) as file:
             file.write(b"x")
     except OSError:
         return False

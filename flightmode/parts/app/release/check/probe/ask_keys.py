@@ -24,15 +24,17 @@ def ask_keys(process: LoadedProcess) -> None:
     """Note each key's flaw, and a digest by which two processes can be compared."""
     facts = process.facts
     keys = _select_keys(process.settings)
-    constants = _select_keys({name: each for name, each in process.constants.items() if name not in keys.values()})
+    constants = _select_keys(
+        {name: constant for name, constant in process.constants.items() if name not in keys.values()}
+    )
     # A constant may be a default that a setting replaces.
     used = set(keys or (constants if {"jwt", "jose", "itsdangerous"} & {*sys.modules} and not facts.framework else ()))
     keys = {**constants, **keys}
     if not process.settings.get("SECRET_KEY") and not facts.load_error and _needs_key(process):
         facts.keys.append(KeyFact("SECRET_KEY", [], "empty", facts.framework == "flask" or _has_sessions()))
-    for each in facts.variables if not keys and not facts.keys else ():
-        if SIGNING_KEY.fullmatch(each.name) and not each.is_set:
-            facts.keys.append(KeyFact(each.name, [], "empty", False))
+    for variable in facts.variables if not keys and not facts.keys else ():
+        if SIGNING_KEY.fullmatch(variable.name) and not variable.is_set:
+            facts.keys.append(KeyFact(variable.name, [], "empty", False))
     if not keys and not facts.keys:
         facts.unasked.append("the signing key: none was found in the settings")
     others = [(fact, value) for fact, value in _list_other_secrets(process) if value not in keys]
@@ -109,11 +111,11 @@ def _list_fallback_keys(process: LoadedProcess) -> list[bytes]:
 
 
 def _select_keys(values: dict[str, object]) -> dict[bytes, str]:
-    found: dict[bytes, str] = {}
-    for name in sorted(filter(SIGNING_KEY.fullmatch, values), key=lambda each: each != "SECRET_KEY"):
+    keys: dict[bytes, str] = {}
+    for name in sorted(filter(SIGNING_KEY.fullmatch, values), key=lambda name: name != "SECRET_KEY"):
         if isinstance(value := values[name], (str, bytes)) and value:
-            found.setdefault(os.fsencode(value), name)
-    return found
+            keys.setdefault(os.fsencode(value), name)
+    return keys
 
 
 def _has_sessions() -> bool:
@@ -124,5 +126,5 @@ def _needs_key(process: LoadedProcess) -> bool:
     if process.facts.framework != "flask":
         return process.facts.framework == "django"
     own = process.list_own_modules().values()
-    signs = any(names.get(each, False) is find_class("flask", each) for names in own for each in ("session", "flash"))
+    signs = any(names.get(name, False) is find_class("flask", name) for names in own for name in ("session", "flash"))
     return (signs or bool({"flask_login", "flask_wtf"} & {*sys.modules})) and "flask_session" not in sys.modules

@@ -63,10 +63,11 @@ class _ServiceCalls:
             self._call(setting, role, {"host": at.hostname or "localhost", "port": at.port or port}, is_needed)
 
     def call_pool(self, setting: str, role: Literal["cache", "queue"], pool: Any, *, is_needed: bool) -> None:
-        given, kind = pool.connection_kwargs, pool.connection_class.__name__
+        given = pool.connection_kwargs
+        kind = pool.connection_class.__name__
         address = {"host": given.get("host", "localhost"), "port": int(given.get("port", 6379))}
         if kind == "Connection":
-            address.update({each: given[each] for each in ("username", "password") if given.get(each)})
+            address.update({key: given[key] for key in ("username", "password") if given.get(key)})
             address["db"] = int(given.get("db") or 0)
         if kind in ("Connection", "SSLConnection"):
             self._call(setting, role, address, is_needed)
@@ -94,14 +95,14 @@ class _ServiceCalls:
 
 def _find_global(process: LoadedProcess, wanted: object) -> tuple[str, str]:
     modules = process.list_own_modules().items()
-    found = ((module, name) for module, names in modules for name, value in names.items() if value is wanted)
-    return next(found, ("MODULE", "NAME"))
+    places = ((module, name) for module, names in modules for name, value in names.items() if value is wanted)
+    return next(places, ("MODULE", "NAME"))
 
 
 def _enter_import_root(process: LoadedProcess, module: str) -> str:
     """Return the `cd` after which a worker can import the module, or nothing."""
     top = module.partition(".")[0]
-    roots = (each for each in sys.path if os.path.isdir(f"{each}/{top}") or os.path.exists(f"{each}/{top}.py"))
+    roots = (root for root in sys.path if os.path.isdir(f"{root}/{top}") or os.path.exists(f"{root}/{top}.py"))
     path = process.shorten_path(next(roots, "."))
     return "" if path == "." else f"cd {shlex.quote(path)} && "
 
@@ -114,9 +115,9 @@ def _ask_celery(process: LoadedProcess, calls: _ServiceCalls) -> None:
             continue
         module, name = _find_global(process, app)
         celery = f"{_enter_import_root(process, module)}celery --app {module}:{name}"
-        is_used = bool(app.conf.broker_url) or any(not each.startswith("celery.") for each in app.tasks)
+        is_used = bool(app.conf.broker_url) or any(not task.startswith("celery.") for task in app.tasks)
         names = _list_celery_queues(app)
-        usual = [getattr(each, "name", each) for each in app.conf.task_queues or [app.conf.task_default_queue]]
+        usual = [getattr(queue, "name", queue) for queue in app.conf.task_queues or [app.conf.task_default_queue]]
         option = "" if {*names} <= {*usual} else f" --queues {shlex.quote(','.join(sorted({*names, *usual})))}"
         command = f"{celery} worker --concurrency 2{option}"
         process.facts.queues.append(QueueFact("celery", command, is_used, names, usual))
@@ -128,11 +129,11 @@ def _ask_celery(process: LoadedProcess, calls: _ServiceCalls) -> None:
 
 def _list_celery_queues(app: Any) -> list[str]:
     routers = app.conf.task_routes if isinstance(app.conf.task_routes, (list, tuple)) else [app.conf.task_routes]
-    routes = [route for each in routers if isinstance(each, (dict, list, tuple)) for route in dict(each).values()]
-    routes += (each.get("options") for each in (app.conf.beat_schedule or {}).values())
-    names = [each.get("queue") if isinstance(each, dict) else each for each in routes]
-    names += [app.conf.task_default_queue, *(getattr(each, "queue", None) for each in app.tasks.values())]
-    return sorted({each for each in names if isinstance(each, str)})
+    routes = [route for router in routers if isinstance(router, (dict, list, tuple)) for route in dict(router).values()]
+    routes += (entry.get("options") for entry in (app.conf.beat_schedule or {}).values())
+    names = [route.get("queue") if isinstance(route, dict) else route for route in routes]
+    names += [app.conf.task_default_queue, *(getattr(task, "queue", None) for task in app.tasks.values())]
+    return sorted({name for name in names if isinstance(name, str)})
 
 
 def _name_manage_py(process: LoadedProcess) -> str:
@@ -140,46 +141,48 @@ def _name_manage_py(process: LoadedProcess) -> str:
 
 
 def _ask_rq(process: LoadedProcess, calls: _ServiceCalls) -> None:
-    queues, command = process.find_instances("rq", "Queue"), "rq worker --url $QUEUE_URL"
+    queues = process.find_instances("rq", "Queue")
+    command = "rq worker --url $QUEUE_URL"
     usual = ["default"]
     if "django_rq" in sys.modules:
-        queues = [import_module("django_rq").get_queue(each) for each in process.settings.get("RQ_QUEUES", ())]
+        queues = [import_module("django_rq").get_queue(name) for name in process.settings.get("RQ_QUEUES", ())]
         command = f"{_name_manage_py(process)} rqworker"
         if import_module("django.core.management").get_commands().get("rqworker") != "django_rq":
             # The project's own command chooses the queues.
-            usual = [each.name for each in queues]
-    if names := sorted({each.name for each in queues if each.is_async}):
+            usual = [queue.name for queue in queues]
+    if names := sorted({queue.name for queue in queues if queue.is_async}):
         process.facts.queues.append(QueueFact("rq", f"{command} {shlex.join(names)}", True, names, usual))
     elif "rq" in sys.modules and not queues:
         process.facts.queues.append(QueueFact("rq", command, False))
-    for each in queues:
-        calls.call_pool("RQ's Redis", "queue", each.connection.connection_pool, is_needed=True)
+    for queue in queues:
+        calls.call_pool("RQ's Redis", "queue", queue.connection.connection_pool, is_needed=True)
 
 
 def _find_other_queues(process: LoadedProcess) -> None:
-    found = {}
+    workers = {}
     for library, home, kind, command in _OTHER_WORKERS:
-        for each in process.find_instances(home, kind)[:1]:
-            module, name = _find_global(process, each)
-            found[library] = QueueFact(
+        for instance in process.find_instances(home, kind)[:1]:
+            module, name = _find_global(process, instance)
+            workers[library] = QueueFact(
                 library, command.format(module=module, name=name), library in ("huey", "dramatiq")
             )
     for app, (library, command) in _DJANGO_WORKERS.items():
-        if any(f"{each}.".startswith(f"{app}.") for each in process.settings.get("INSTALLED_APPS", ())):
+        if any(f"{installed}.".startswith(f"{app}.") for installed in process.settings.get("INSTALLED_APPS", ())):
             is_used = library != "django-tasks" or "Database" in str(process.settings.get("TASKS"))
-            found[library] = QueueFact(library, f"{_name_manage_py(process)} {command}", is_used)
-    if any(each.immediate for each in process.find_instances("huey.api", "Huey")):
-        found.pop("huey")
-    process.facts.has_sqlite_queue = "huey" in found and bool(process.find_instances("huey.storage", "SqliteStorage"))
+            workers[library] = QueueFact(library, f"{_name_manage_py(process)} {command}", is_used)
+    if any(huey.immediate for huey in process.find_instances("huey.api", "Huey")):
+        workers.pop("huey")
+    process.facts.has_sqlite_queue = "huey" in workers and bool(process.find_instances("huey.storage", "SqliteStorage"))
     if process.settings.get("Q_CLUSTER", {}).get("sync"):
-        found.pop("django-q", None)
-    process.facts.queues += found.values()
+        workers.pop("django-q", None)
+    process.facts.queues += workers.values()
 
 
 def _ask_django_caches(process: LoadedProcess, calls: _ServiceCalls) -> None:
     caches = import_module("django.core.cache").caches
     for alias, given in process.settings["CACHES"].items():
-        name, backend = f'CACHES["{alias}"]', given["BACKEND"]
+        name = f'CACHES["{alias}"]'
+        backend = given["BACKEND"]
         if backend.startswith(("django_redis.", "django.core.cache.backends.redis.")):
             cache = caches[alias]
             pool = (cache.client if hasattr(cache, "client") else cache._cache).get_client(write=True).connection_pool

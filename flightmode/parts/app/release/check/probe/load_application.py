@@ -17,8 +17,9 @@ from .server_command import SERVERS
 def load_application(words: list[str], facts: ReleaseFacts) -> object:
     """Return what the server's words name, and note the server.  Raises whatever the application raises."""
     if Path(words[0]).name.startswith("python"):
-        words = words[next(at for at, each in enumerate(words) if at and not each.startswith("-")) :]
-    sys.argv, facts.server = words, Path(words[0]).name
+        words = words[next(at for at, word in enumerate(words) if at and not word.startswith("-")) :]
+    sys.argv = words
+    facts.server = Path(words[0]).name
     sys.path.insert(0, os.getcwd())
     if facts.server == "gunicorn":
         return _load_by_gunicorn(facts)
@@ -38,13 +39,14 @@ def load_application(words: list[str], facts: ReleaseFacts) -> object:
     if facts.server == "manage.py":
         return _load_by_manage_py()
     # What a script does under `if __name__ == "__main__"` stays unknown.
-    facts.server, facts.is_exact = "python", False
+    facts.server = "python"
+    facts.is_exact = False
     return _run_file(words[0], "application") if words[0].endswith(".py") else runpy.run_module(words[0])
 
 
 def _read_option(*names: str) -> str:
-    words = [part for each in sys.argv for part in (each.split("=", 1) if each.startswith("--") else [each])]
-    return next((words[at + 1] for at, each in enumerate(words[:-1]) if each in names), "")
+    words = [part for word in sys.argv for part in (word.split("=", 1) if word.startswith("--") else [word])]
+    return next((words[at + 1] for at, word in enumerate(words[:-1]) if word in names), "")
 
 
 def _load_by_gunicorn(facts: ReleaseFacts) -> object:
@@ -63,10 +65,10 @@ def _load_named_target() -> object:
     if file := _read_option("--env-file", "--env-files"):
         import_module("dotenv").load_dotenv(file)
     named = (
-        each for each in sys.argv[1:] if re.fullmatch(r"(?!unix:|file:|python:)[\w./-]+:[^\W\d][\w.]*(\(.*\))?", each)
+        word for word in sys.argv[1:] if re.fullmatch(r"(?!unix:|file:|python:)[\w./-]+:[^\W\d][\w.]*(\(.*\))?", word)
     )
-    found = _import_target(next(named, os.environ.get("UVICORN_APP", sys.argv[-1])))
-    return found() if {"--factory", "--call"} & {*sys.argv} else found
+    target = _import_target(next(named, os.environ.get("UVICORN_APP", sys.argv[-1])))
+    return target() if {"--factory", "--call"} & {*sys.argv} else target
 
 
 def _import_target(target: str) -> Any:
@@ -77,7 +79,7 @@ def _import_target(target: str) -> Any:
 
 def _load_like_uwsgi() -> object:
     options = re.findall(r"(?<= )--?([\w-]+)[ =]([^-\s]\S*)", " ".join(sys.argv))
-    for file in (Path(each.split("=")[-1]).resolve() for each in sys.argv if each.endswith(".ini")):
+    for file in (Path(word.split("=")[-1]).resolve() for word in sys.argv if word.endswith(".ini")):
         options += re.findall(r"(?m)^\s*([\w-]+)\s*=\s*(.*?)\s*$", file.read_text().replace("%d", f"{file.parent}/"))
     last = dict(options)
     os.chdir(last.get("chdir", "."))
@@ -92,7 +94,7 @@ def _load_like_fastapi() -> object:
     if target := _read_option("--entrypoint", "-e"):
         return _import_target(target)
     discover = import_module("fastapi_cli.discover")
-    named = [Path(each) for each in sys.argv if each.endswith(".py")]
+    named = [Path(word) for word in sys.argv if word.endswith(".py")]
     module = discover.get_module_data_from_path(named[0] if named else discover.get_default_path())
     sys.path.insert(0, str(module.extra_sys_path))
     return import_module(module.module_import_str)

@@ -31,7 +31,9 @@ class LoadedProcess:
     """The state that all questions share.  `given` has the variables of the sandbox, before any code has run."""
 
     def __init__(self, request: ReleaseProbeRequest, given: dict[str, str]) -> None:
-        self.request, self.given, self.facts = request, given, ReleaseFacts()
+        self.request = request
+        self.given = given
+        self.facts = ReleaseFacts()
         self.facts.given_names = [name for name, value in given.items() if value]
         self.settings: dict[str, Any] = {}
         """The values of Django's, Flask's and pydantic's settings.  A nested name has dots."""
@@ -74,21 +76,21 @@ class LoadedProcess:
                 break
             frame = frame.f_back
         if frame and self.is_own_file(frame.f_code.co_filename):
-            found = VariableFact(name, is_set, self._find_assigned_setting(frame))
-            if found not in self.facts.variables:
-                self.facts.variables.append(found)
+            variable = VariableFact(name, is_set, self._find_assigned_setting(frame))
+            if variable not in self.facts.variables:
+                self.facts.variables.append(variable)
 
     def _find_assigned_setting(self, frame: FrameType | None) -> str:
         """Return the setting in whose assignment this frame or a caller is."""
         while frame and self.is_own_file(frame.f_code.co_filename):
             lines = linecache.getlines(frame.f_code.co_filename)[: frame.f_lineno]
             for count in range(1, min(len(lines), 20) + 1):
-                if found := re.match(
+                if match := re.match(
                     r"""\s*(?:[\w.]+\[["']|\w+\.)?([A-Z_]+|secret_key)\b[^=(]*=(?!=)""", lines[-count]
                 ):
                     above = "".join(lines[-count:-1])
                     if count == 1 or sum(map(above.count, "([{")) > sum(map(above.count, ")]}")):
-                        return found[1].upper()
+                        return match[1].upper()
                     break
             frame = frame.f_back
         return ""
@@ -115,23 +117,25 @@ class LoadedProcess:
 
     def list_own_modules(self) -> dict[str, dict[str, Any]]:
         """Return the globals of the project's modules.  It does not wake a lazy module."""
-        found = [vars(each) for each in list(sys.modules.values()) if type(each) is type(sys)] + self.lost_modules
-        return {each["__name__"]: each for each in found if self.is_own_file(each.get("__file__") or "")}
+        namespaces = [
+            vars(module) for module in list(sys.modules.values()) if type(module) is type(sys)
+        ] + self.lost_modules
+        return {names["__name__"]: names for names in namespaces if self.is_own_file(names.get("__file__") or "")}
 
     def index_objects(self) -> None:
         """Note all objects.  This also finds those that a wrapper, a factory or a failed import hides."""
         gc.unfreeze()
-        for each in gc.get_objects():
+        for instance in gc.get_objects():
             # A metaclass can make its classes unhashable.
-            metaclass: Any = type(type(each))
+            metaclass: Any = type(type(instance))
             if metaclass.__hash__ is type.__hash__:
-                self._objects.setdefault(type(each), []).append(each)
+                self._objects.setdefault(type(instance), []).append(instance)
 
     def find_instances(self, module: str, name: str) -> list[Any]:
         """Return the objects of a library's class.  It imports nothing."""
         wanted = find_class(module, name)
         kinds = (kind for kind in self._objects if wanted is not None and type.__subclasscheck__(wanted, kind))
-        return [each for kind in kinds for each in self._objects[kind]]
+        return [instance for kind in kinds for instance in self._objects[kind]]
 
     def shorten_path(self, path: str) -> str:
         """Return a path of the release as seen from the project's directory."""
@@ -143,7 +147,7 @@ class LoadedProcess:
         text = re.sub(r"\[type=.*|For further information.*|\[(SQL|parameters): (?s:.*)", "", str(error))
         named = {**self.constants, **self.settings}.items()
         hidden = [(name, value) for name, value in named if re.search(r"(?i)secret|pass|key|token", name)]
-        hidden += [each for each in (*self.given.items(), *os.environ.items()) if each[0] not in _PUBLIC]
+        hidden += [variable for variable in (*self.given.items(), *os.environ.items()) if variable[0] not in _PUBLIC]
         values = {value: name for name, value in hidden if type(value) is str and len(value) > 3}
         for value, name in list(values.items()):
             password = re.findall(r"://[^:]*:(.+)@|$", value)[0]
@@ -152,7 +156,7 @@ class LoadedProcess:
             values.update(dict.fromkeys([repr(value)[1:-1], *pieces, *map(unquote, pieces)], name))
             values.update(dict.fromkeys(re.findall(r"[\w+=-]{16,}", value), name))
         pattern = "|".join(map(re.escape, sorted(filter(None, values), key=len, reverse=True)))
-        text = re.sub(pattern, lambda found: f"${values[found[0]]}", re.sub(r"://\S*@", "://", text))
+        text = re.sub(pattern, lambda match: f"${values[match[0]]}", re.sub(r"://\S*@", "://", text))
         return f"{type(error).__name__}: {' '.join(text.split())}"[:300].rstrip(". :")
 
 

@@ -1,4 +1,4 @@
-"""The probe's start.  It loads the application in a child, whose output nobody sees, because it may hold secrets."""
+"""The probe's entry point.  It loads the application in a child, whose output is discarded: it may hold secrets."""
 
 from __future__ import annotations
 
@@ -65,28 +65,33 @@ def _find_servers_python(program: str) -> str:
 
 
 def _collect_facts(request: ReleaseProbeRequest) -> dict[str, Any]:
-    """Load once.  If a variable is missing, load again with a stand-in, to find all that is wrong in one deploy."""
+    """Load the application.  While a variable is missing, load it again with a stand-in, so one deploy finds all."""
     last_start_s = time.monotonic() + request.load_s
     stand_ins: dict[str, str] = {}
     facts = _load_in_child(request, stand_ins)
-    while (fresh := [each for each in facts["missing"] if each not in stand_ins]) and time.monotonic() < last_start_s:
-        more = {**stand_ins, **{each: _choose_stand_in(each, request) for each in fresh}}
-        after = _load_in_child(request, more)
-        if after["load_error"] == facts["load_error"]:
+    while time.monotonic() < last_start_s:
+        new_names = [name for name in facts["missing"] if name not in stand_ins]
+        if not new_names:
             break
-        facts, stand_ins = after, more
+        more_stand_ins = {**stand_ins, **{name: _choose_stand_in(name, request) for name in new_names}}
+        new_facts = _load_in_child(request, more_stand_ins)
+        if new_facts["load_error"] == facts["load_error"]:
+            break
+        facts = new_facts
+        stand_ins = more_stand_ins
     facts["missing"] = list(stand_ins)
-    may_be_random = [each for each in facts["keys"] if not each["variable"] and each["flaw"] in ("", "short")]
+    may_be_random = [key for key in facts["keys"] if not key["variable"] and key["flaw"] in ("", "short")]
     if request.is_alone and may_be_random and time.monotonic() < last_start_s:
-        again = {each["setting"]: each["digests"] for each in _load_in_child(request, stand_ins)["keys"]}
-        for each in may_be_random:
-            each["digests"] += again.get(each["setting"], [])
+        second_digests = {key["setting"]: key["digests"] for key in _load_in_child(request, stand_ins)["keys"]}
+        for key in may_be_random:
+            key["digests"] += second_digests.get(key["setting"], [])
     return facts
 
 
 def _choose_stand_in(name: str, request: ReleaseProbeRequest) -> str:
-    if found := find_address_part(name):
-        url = os.environ.get(f"{found[0].upper()}_URL", "redis://unset.invalid:6379/0")
+    if address := find_address_part(name):
+        service, part = address
+        url = os.environ.get(f"{service.upper()}_URL", "redis://unset.invalid:6379/0")
         at = urlsplit(url)
         parts = {
             "host": at.hostname,
@@ -95,7 +100,7 @@ def _choose_stand_in(name: str, request: ReleaseProbeRequest) -> str:
             "password": at.password,
             "name": at.path[1:],
         }
-        return url if found[1] == "url" else unquote(str(parts[found[1]] or ""))
+        return url if part == "url" else unquote(str(parts[part] or ""))
     by_name = {
         "HOSTS|DOMAIN$": ",".join(request.domains),
         "SECRET|KEY|PASSWORD|PASSPHRASE|TOKEN|SALT|PEPPER": request.salt,

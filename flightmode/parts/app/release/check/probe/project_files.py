@@ -39,14 +39,14 @@ def search_archive(values: Iterable[bytes], archive: str) -> set[bytes]:
 def search_image(values: Iterable[bytes], directory: str, modules: Iterable[str]) -> set[bytes]:
     """Return the values that the loaded modules have, or the project's files below the working directory."""
     forms = _list_forms(values)
-    found: set[bytes] = set()
+    committed: set[bytes] = set()
     for path in {*modules, *list_files(directory)} if forms else ():
         # What the application's user can't read is not the source of its settings.
         with suppress(OSError):
             if os.path.isfile(path) and os.path.getsize(path) <= _LARGEST_FILE_BYTES:
                 with open(path, "rb") as file:
-                    found |= _search_stream(file, forms)
-    return found
+                    committed |= _search_stream(file, forms)
+    return committed
 
 
 def list_files(directory: str) -> Iterator[str]:
@@ -81,10 +81,10 @@ def _list_forms(values: Iterable[bytes]) -> dict[bytes, bytes]:
 
 
 def _search_stream(stream: BufferedIOBase, forms: dict[bytes, bytes]) -> set[bytes]:
-    found: set[bytes] = set()
+    present: set[bytes] = set()
     overlap = max(map(len, forms))
     text = b""
     while chunk := stream.read(_CHUNK_BYTES):
         text = text[-overlap:] + chunk
-        found.update(value for form, value in forms.items() if form in text)
-    return found
+        present.update(value for form, value in forms.items() if form in text)
+    return present

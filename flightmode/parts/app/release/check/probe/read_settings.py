@@ -28,7 +28,7 @@ def read_settings(process: LoadedProcess) -> None:
     apps = [*process.find_instances("flask", "Flask"), *process.find_instances("quart", "Quart")]
     if apps:
         process.facts.framework = "flask"
-        process.settings.update(max(apps, key=lambda each: len(list(each.url_map.iter_rules()))).config)
+        process.settings.update(max(apps, key=lambda app: len(list(app.url_map.iter_rules()))).config)
         process.facts.settings_file = _find_flask_settings(process)
     _read_pydantic(process, process.constants if apps else process.settings)
     for names in process.list_own_modules().values():
@@ -39,11 +39,11 @@ def read_settings(process: LoadedProcess) -> None:
 
 def _find_flask_settings(process: LoadedProcess) -> str:
     """Return the file whose constants Flask has taken, if that is clear."""
-    wanted = {each: process.settings.get(each) for each in ("SECRET_KEY", "SQLALCHEMY_DATABASE_URI")}
+    wanted = {name: process.settings.get(name) for name in ("SECRET_KEY", "SQLALCHEMY_DATABASE_URI")}
     files = [
         names["__file__"]
         for names in process.list_own_modules().values()
-        if "Flask" not in names and all(names.get(each) is value for each, value in wanted.items())
+        if "Flask" not in names and all(names.get(name) is value for name, value in wanted.items())
     ]
     return process.shorten_path(files[0]) if len(files) == 1 and any(wanted.values()) else ""
 
@@ -53,13 +53,14 @@ def _inspect_settings_module(process: LoadedProcess) -> None:
     name = process.settings.get("SETTINGS_MODULE") or ""
     if (module := process.list_own_modules().get(name)) is None:
         return
-    file, (package, _, last) = Path(module["__file__"]), name.rpartition(".")
+    file = Path(module["__file__"])
+    (package, _, last) = name.rpartition(".")
     process.facts.settings_file = process.shorten_path(str(file))
     if re.search(r"dev|local|base|test", last) and (others := sorted(file.parent.glob("prod*.py"))):
         process.facts.production_settings = f"{package}.{others[0].stem}"
     tree = ast.parse(file.read_bytes())
-    stores = [each.id for each in ast.walk(tree) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store)]
-    imports = [each.lineno for each in ast.walk(tree) if isinstance(each, ast.ImportFrom) and each.names[0].name == "*"]
+    stores = [node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)]
+    imports = [node.lineno for node in ast.walk(tree) if isinstance(node, ast.ImportFrom) and node.names[0].name == "*"]
     for line in tree.body:
         if isinstance(line, ast.Assign) and isinstance(line.value, ast.Constant):
             setting = getattr(line.targets[0], "id", "")
@@ -69,9 +70,9 @@ def _inspect_settings_module(process: LoadedProcess) -> None:
 
 def read_middleware_options(process: LoadedProcess, name: str) -> dict[str, Any]:
     """Return the options of one of Starlette's middlewares."""
-    for each in process.find_instances("starlette.middleware", "Middleware"):
-        if getattr(each.cls, "__name__", "") == name:
-            return dict(each.kwargs if hasattr(each, "kwargs") else each.options)
+    for middleware in process.find_instances("starlette.middleware", "Middleware"):
+        if getattr(middleware.cls, "__name__", "") == name:
+            return dict(middleware.kwargs if hasattr(middleware, "kwargs") else middleware.options)
     return {}
 
 
@@ -86,24 +87,30 @@ def _read_pydantic(process: LoadedProcess, values: dict[str, Any]) -> None:
     for module in _SETTINGS_MODULES:
         if (base := find_class(module, "BaseSettings")) is None:
             continue
-        made = [each for each in process.find_instances(module, "BaseSettings") if type(each).__module__ in own]
+        instances = [
+            instance for instance in process.find_instances(module, "BaseSettings") if type(instance).__module__ in own
+        ]
         # A default of a nested field is an object too, but its owner's copy counts.
-        nested = {type(value) for each in made for value in vars(each).values()}
+        nested = {type(value) for instance in instances for value in vars(instance).values()}
         nested |= {type(field.default) for kind in _list_leaves(base) for field in _list_fields(kind).values()}
-        made = [each for each in made if type(each) not in nested]
-        if not made and not process.facts.load_error and not process.facts.framework:
+        instances = [instance for instance in instances if type(instance) not in nested]
+        if not instances and not process.facts.load_error and not process.facts.framework:
             # Many applications make their settings at the first request.
-            kinds = [each for each in _list_leaves(base) if each.__module__ in own and each not in nested]
-            made = [each() for each in kinds if len(kinds) == 1 or not re.search(r"Dev|Test|Local|Stag", each.__name__)]
-        found = [pair for each in made for pair in _flatten_model(process, type(each), each, ())]
-        for name, value in found:
+            kinds = [leaf for leaf in _list_leaves(base) if leaf.__module__ in own and leaf not in nested]
+            instances = [
+                settings_class()
+                for settings_class in kinds
+                if len(kinds) == 1 or not re.search(r"Dev|Test|Local|Stag", settings_class.__name__)
+            ]
+        pairs = [pair for instance in instances for pair in _flatten_model(process, type(instance), instance, ())]
+        for name, value in pairs:
             # If there are objects for development and for production, only one is in use.
-            is_clear = all(other is value or other == value for each, other in found if each == name)
+            is_clear = all(other is value or other == value for other_name, other in pairs if other_name == name)
             (values if is_clear else process.constants)[name] = value
 
 
 def _list_leaves(kind: Any) -> list[Any]:
-    return [leaf for each in kind.__subclasses__() for leaf in _list_leaves(each)] or [kind]
+    return [leaf for subclass in kind.__subclasses__() for leaf in _list_leaves(subclass)] or [kind]
 
 
 def _list_fields(kind: Any) -> dict[str, Any]:
@@ -111,20 +118,20 @@ def _list_fields(kind: Any) -> dict[str, Any]:
 
 
 def _flatten_model(process: LoadedProcess, root: type, model: Any, above: tuple[str, ...]) -> list[tuple[str, Any]]:
-    found = []
+    pairs = []
     for name, value in vars(model).items():
         path = (*above, name)
         if _list_fields(type(value)):
-            found += _flatten_model(process, root, value, path)
+            pairs += _flatten_model(process, root, value, path)
             continue
-        found.append((".".join(path), _reveal(value)))
+        pairs.append((".".join(path), _reveal(value)))
         if variable := _name_variable(root, path) or _name_variable(type(model), (name,)):
             process.facts.variables.append(VariableFact(variable, variable in os.environ, ".".join(path)))
-    return found
+    return pairs
 
 
 def _is_settings_class(kind: type) -> bool:
-    return any(find_class(each, "BaseSettings") in kind.__mro__ for each in _SETTINGS_MODULES)
+    return any(find_class(module, "BaseSettings") in kind.__mro__ for module in _SETTINGS_MODULES)
 
 
 def _name_variable(kind: Any, path: tuple[str, ...]) -> str:
@@ -133,7 +140,8 @@ def _name_variable(kind: Any, path: tuple[str, ...]) -> str:
         return ""
     field = _list_fields(kind).get(path[0])
     if hasattr(kind, "model_config"):
-        config, alias = kind.model_config, getattr(field, "validation_alias", None)
+        config = kind.model_config
+        alias = getattr(field, "validation_alias", None)
         alias = getattr(alias, "choices", [alias])[0]
     else:
         config = {name: getattr(kind.__config__, name) for name in dir(kind.__config__)}
@@ -147,22 +155,22 @@ def _name_variable(kind: Any, path: tuple[str, ...]) -> str:
 def find_missing_variables(process: LoadedProcess, error: BaseException) -> list[str]:
     """Return the variables that the error may be about.  Only a load with them proves it."""
     frames = list(traceback.walk_tb(error.__traceback__))
-    kinds = [type(each) for frame, _ in frames for each in frame.f_locals.values() if _is_settings_class(type(each))]
+    kinds = [type(local) for frame, _ in frames for local in frame.f_locals.values() if _is_settings_class(type(local))]
     # pydantic 1 is compiled, so its frames have no variables.
     if isinstance(model := getattr(error, "model", None), type) and _is_settings_class(model):
         kinds.append(model)
     if kinds and hasattr(error, "errors"):
-        paths = [tuple(map(str, each["loc"])) for each in error.errors() if each["type"].endswith("missing")]
+        paths = [tuple(map(str, problem["loc"])) for problem in error.errors() if problem["type"].endswith("missing")]
         return [
             _name_variable(kinds[-1], leaf) or leaf[0].upper() for path in paths for leaf in _expand(kinds[-1], path)
         ]
-    own = [each for each in traceback.extract_tb(error.__traceback__) if process.is_own_file(each.filename)]
+    own = [frame for frame in traceback.extract_tb(error.__traceback__) if process.is_own_file(frame.filename)]
     words = set(re.findall(r"\w+", str(error)))
     if "None" in str(error) and own:
         words.update(re.findall(r"\w+", own[-1].line or ""))
-    named = [each for each in process.unset if each in words]
-    named = named or [each.name for each in process.facts.variables if each.setting in words]
-    return [each for each in named if each not in os.environ][-1:]
+    named = [name for name in process.unset if name in words]
+    named = named or [variable.name for variable in process.facts.variables if variable.setting in words]
+    return [name for name in named if name not in os.environ][-1:]
 
 
 def _expand(kind: Any, path: tuple[str, ...]) -> list[tuple[str, ...]]:

@@ -42,7 +42,10 @@ def find_shell() -> list[str]:
 def replace_server(command: str, probe: str, directory: Path, depth: int = 0) -> ProbeScript | None:
     """Return the script in which `probe` gets the server's words, or None if the command has no known server."""
     kept: list[str] = []
-    is_exact, nesting, found, is_server = True, 0, None, False
+    is_exact = True
+    nesting = 0
+    script = None
+    is_server = False
     for words in _split_commands(command):
         nesting += (words[0] in ("if", "case", "for", "while", "until", "{")) - (
             words[0] in ("fi", "esac", "done", "}")
@@ -51,22 +54,24 @@ def replace_server(command: str, probe: str, directory: Path, depth: int = 0) ->
             words = words[1:]
         # What follows a test may depend on it.
         is_exact &= not {"[", "[[", "test"} & {*words[:1]}
-        count = next((at for at, each in enumerate(words) if not _ASSIGNMENT.match(each)), len(words))
-        assigned, rest = words[:count], [each for each in words[count:] if each != "exec"]
+        count = next((at for at, word in enumerate(words) if not _ASSIGNMENT.match(word)), len(words))
+        assigned = words[:count]
+        rest = [word for word in words[count:] if word != "exec"]
         if not rest or rest[0] in _SHELL_STATE or re.match(r"set [-+](\w*a|o allexport)", " ".join(rest)):
             is_exact &= not (nesting and words)
             kept += [] if nesting else [" ".join(words)]
             if rest[:1] == ["cd"] and not nesting:
                 directory /= _unquote(rest[-1])
         elif start := _replace_program(rest, probe, directory, depth):
-            names_server = any(Path(_unquote(each)).name in SERVERS for each in rest)
+            names_server = any(Path(_unquote(word)).name in SERVERS for word in rest)
             if names_server or not is_server:
                 text = "\n".join([*kept, " ".join([*assigned, start.text])])
-                found, is_server = ProbeScript(text, is_exact and start.is_exact and not nesting), names_server
+                script = ProbeScript(text, is_exact and start.is_exact and not nesting)
+                is_server = names_server
         elif not is_server and rest[0] not in ("fi", "esac", "done", "}", "wait", "exit", "echo"):
             # The Python script before this command has only prepared something.
-            found = None
-    return found
+            script = None
+    return script
 
 
 def _split_commands(text: str) -> list[list[str]]:
@@ -80,7 +85,7 @@ def _split_commands(text: str) -> list[list[str]]:
             commands.append([])
         else:
             commands[-1].append(token)
-    return [each for each in commands if each]
+    return [command for command in commands if command]
 
 
 def _unquote(word: str) -> str:
@@ -91,7 +96,7 @@ def _unquote(word: str) -> str:
 
 
 def _replace_program(words: list[str], probe: str, directory: Path, depth: int) -> ProbeScript | None:
-    names = [Path(_unquote(each)).name for each in words]
+    names = [Path(_unquote(word)).name for word in words]
     if names[0] in _NO_WRAPPERS:
         return None
     for at, name in enumerate(names):
@@ -106,11 +111,12 @@ def _replace_program(words: list[str], probe: str, directory: Path, depth: int) 
 def _enter_script(words: list[str], probe: str, directory: Path, depth: int) -> ProbeScript | None:
     """Follow `sh -c TEXT`, or a start script of the project."""
     has_shell = Path(words[0]).name in ("sh", "bash")
-    rest = [each for each in words[1:] if not each.startswith("-")] if has_shell else words
+    rest = [word for word in words[1:] if not word.startswith("-")] if has_shell else words
     if not rest:
         return None
     if has_shell and re.fullmatch(r"-\w*c", words[1]):
-        text, rest = _unquote(rest[0]), rest[1:]
+        text = _unquote(rest[0])
+        rest = rest[1:]
     else:
         try:
             text = (directory / _unquote(rest[0])).read_text()

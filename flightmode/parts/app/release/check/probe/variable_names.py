@@ -37,8 +37,8 @@ def find_address_part(name: str) -> tuple[str, str] | None:
     name = re.sub(r"^(PG|DB)(?=[A-Z])", r"\1_", name.upper())
     if re.search(r"(^|_)(TEST|MYSQL|MONGO|SQLITE|SENTINEL|REPLICA|READ_URL|WRITE_URL)", name):
         return None
-    service = next((each for each, words in _SERVICES.items() if re.search(f"(^|_)({words})_", name)), "")
-    part = next((each for each, words in _PARTS.items() if re.search(f"_({words})$", name)), "")
+    service = next((candidate for candidate, words in _SERVICES.items() if re.search(f"(^|_)({words})_", name)), "")
+    part = next((candidate for candidate, words in _PARTS.items() if re.search(f"_({words})$", name)), "")
     if not service or not part or (service != "database" and name.endswith("_NAME")):
         return None
     # A Redis for all purposes may hold tasks, and only the queue's keys are never evicted.

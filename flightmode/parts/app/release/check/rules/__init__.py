@@ -1,1 +1,8 @@
-"""Judges what the probe has found.  Pure."""
+"""Judges what the probe has found.  Pure.
+
+finding.py           `ReleaseFinding`, and when it counts as new
+release_findings.py  which facts are faults
+remedies.py          the lines that repair each fault
+named_variables.py   the variables of [app.environment] that an application's error names
+image_findings.py    the faults that only an image can have
+"""

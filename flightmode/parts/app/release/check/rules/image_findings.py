@@ -7,7 +7,7 @@ from typing import Final
 from flightmode.config import Config
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ImageRelease
-from flightmode.parts.app.release.check.rules.release_findings import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 
 _WRITABLE: Final = re.compile(r"(/var)?/tmp(/.*)?")
 _READ_ONLY: Final = re.compile(r"read-?only (file ?system|database)|EROFS", re.IGNORECASE)

@@ -20,11 +20,11 @@ FACTORY = {
 
 
 def test_a_migration_or_a_script_is_never_the_application() -> None:
-    found = describe(FACTORY)
-    assert found.command.startswith("gunicorn 'caps.web:make()' ")
-    assert found.migrate == ["python -m alembic upgrade head"]
-    assert (found.build, found.static) == (["flask digest compile"], {"/out/": "out"})
-    assert (found.environment["SERVER_NAME"], found.environment.get("PORT")) == ("a.test", None)
+    draft = describe(FACTORY)
+    assert draft.command.startswith("gunicorn 'caps.web:make()' ")
+    assert draft.migrate == ["python -m alembic upgrade head"]
+    assert (draft.build, draft.static) == (["flask digest compile"], {"/out/": "out"})
+    assert (draft.environment["SERVER_NAME"], draft.environment.get("PORT")) == ("a.test", None)
 
 
 def test_a_front_end_with_an_unclear_build_is_asked_for() -> None:
@@ -38,26 +38,26 @@ def test_the_commands_of_containers_are_used() -> None:
         "compose.yaml": "x: &x\n  command: celery -A x worker\nservices:\n  jobs:\n    <<: *x\n"
         "  tick:\n    command: [celery, beat]\n  db:\n    command: postgres\n  empty:\n",
     }
-    found = describe({**FLASK, **files})
-    assert found.command == "gunicorn 'x:y()' --bind 127.0.0.1:$PORT"
-    assert (list(found.workers), found.run_once) == (["jobs", "tick"], ["tick"])
-    assert found.workers["jobs"] == "celery -A x worker"
+    draft = describe({**FLASK, **files})
+    assert draft.command == "gunicorn 'x:y()' --bind 127.0.0.1:$PORT"
+    assert (list(draft.workers), draft.run_once) == (["jobs", "tick"], ["tick"])
+    assert draft.workers["jobs"] == "celery -A x worker"
 
 
 @pytest.mark.parametrize("line", ["gunicorn -c /app/g.py x", "uvicorn x --reload", "gunicorn $APP"])
 def test_a_command_that_needs_its_container_is_not_used(line: str) -> None:
-    found = describe({**FLASK, "Dockerfile": f"FROM a\nCMD {line}", "compose.yaml": "{"})
-    assert found.command == describe(FLASK).command
+    draft = describe({**FLASK, "Dockerfile": f"FROM a\nCMD {line}", "compose.yaml": "{"})
+    assert draft.command == describe(FLASK).command
 
 
 def test_a_start_script_gives_up_its_migration() -> None:
     script = "#!/bin/sh\nset -e\npython manage.py migrate\nexec gunicorn x\n"
-    found = describe({**DJANGO, "Procfile": "web: sh go.sh", "go.sh": script})
-    assert found.command == "gunicorn x --bind 127.0.0.1:$PORT"
-    assert found.migrate == ["python manage.py migrate"]
-    found = describe({**DJANGO, "Procfile": "web: ./go.sh", "go.sh": f"cd x\n{script}"})
-    assert found.command == "./go.sh"
-    assert any("at each start" in each for each in found.guesses)
+    draft = describe({**DJANGO, "Procfile": "web: sh go.sh", "go.sh": script})
+    assert draft.command == "gunicorn x --bind 127.0.0.1:$PORT"
+    assert draft.migrate == ["python manage.py migrate"]
+    draft = describe({**DJANGO, "Procfile": "web: ./go.sh", "go.sh": f"cd x\n{script}"})
+    assert draft.command == "./go.sh"
+    assert any("at each start" in guess for guess in draft.guesses)
 
 
 @pytest.mark.parametrize(
@@ -76,9 +76,9 @@ def test_declared_settings_are_used(path: str, text: str) -> None:
 def test_settings_are_guessed_only_if_one_module_fits() -> None:
     for_development = {"site_/dev.py": "", "Dockerfile": f"FROM a\nENV {VARIABLE} site_.dev"}
     assert describe({**UNNAMED, **for_development}).environment[VARIABLE] == "site_.settings"
-    found = describe(TWO_SETTINGS)
-    assert VARIABLE not in found.environment
-    assert VARIABLE in found.gaps[0]
+    draft = describe(TWO_SETTINGS)
+    assert VARIABLE not in draft.environment
+    assert VARIABLE in draft.gaps[0]
 
 
 def test_collectstatic_is_left_out_only_if_its_files_are_in_git() -> None:
@@ -92,16 +92,16 @@ def test_collectstatic_is_left_out_only_if_its_files_are_in_git() -> None:
 )
 def test_the_entry_serves_the_assets_of_vite(option: str, prefixes: list[str]) -> None:
     path = "frontend/vite.config.ts"
-    found = describe({**FASTAPI, path: f"{FASTAPI[path]} {option}"}, "api")
-    assert found.static == dict.fromkeys(prefixes, "app/web/assets")
+    draft = describe({**FASTAPI, path: f"{FASTAPI[path]} {option}"}, "api")
+    assert draft.static == dict.fromkeys(prefixes, "app/web/assets")
 
 
 def test_code_gets_the_plain_values_that_its_image_has() -> None:
     names = ("PYTHON_VERSION", "SHOP", "PORT", "API_TOKEN", "DATA")
-    view = "def show():\n" + "".join(f'    print(os.environ["{each}"])\n' for each in names)
+    view = "def show():\n" + "".join(f'    print(os.environ["{name}"])\n' for name in names)
     image = "FROM python:3.13.1-slim\nENV SHOP=hats PORT=80 API_TOKEN=x DATA=/data UNREAD=1"
-    found = describe({**FLASK, "hats/views.py": view, "Dockerfile": image})
-    added = found.environment.items() - describe(FLASK).environment.items()
+    draft = describe({**FLASK, "hats/views.py": view, "Dockerfile": image})
+    added = draft.environment.items() - describe(FLASK).environment.items()
     assert added == {("PYTHON_VERSION", "3.13.1"), ("SHOP", "hats")}
 
 
@@ -120,5 +120,5 @@ def test_app_json_names_the_secrets_to_make() -> None:
 )
 def test_channels_gets_a_server_for_websockets(packages: str, added: list[str]) -> None:
     listed = DJANGO["requirements.txt"] + packages.replace(" ", "\n")
-    found = describe({**DJANGO, "requirements.txt": listed, "site_/asgi.py": ""})
-    assert (found.command.split()[:2], found.python_packages) == (["uvicorn", "site_.asgi:application"], added)
+    draft = describe({**DJANGO, "requirements.txt": listed, "site_/asgi.py": ""})
+    assert (draft.command.split()[:2], draft.python_packages) == (["uvicorn", "site_.asgi:application"], added)

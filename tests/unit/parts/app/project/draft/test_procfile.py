@@ -15,8 +15,8 @@ BIND = "--bind 127.0.0.1:$PORT"
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_it_is_read_as_people_save_it(encoding: str) -> None:
     text = "# Ours\r\n\r\n Web :\tserve \\\r\n  'a #1' # why\r\nmail:poetry run send \r\n"
-    found = read_procfile(ProjectFiles({"Procfile": text.encode(encoding)}))
-    assert found == {"web": "serve 'a #1'", "mail": "send"}
+    processes = read_procfile(ProjectFiles({"Procfile": text.encode(encoding)}))
+    assert processes == {"web": "serve 'a #1'", "mail": "send"}
 
 
 def test_a_line_without_a_name_is_refused() -> None:
@@ -49,16 +49,16 @@ Clock: python tick.py
 worker: celery -A a worker
 both: celery -A a worker -B
 """
-    found = describe({**FLASK, "Procfile": text})
-    assert (found.migrate, found.build) == (["flask db upgrade"], ["flask translate compile"])
-    assert (found.command, found.run_once) == (f"gunicorn a:b {BIND}", ["clock", "both"])
-    assert found.workers["both"].endswith(" ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}")
+    draft = describe({**FLASK, "Procfile": text})
+    assert (draft.migrate, draft.build) == (["flask db upgrade"], ["flask translate compile"])
+    assert (draft.command, draft.run_once) == (f"gunicorn a:b {BIND}", ["clock", "both"])
+    assert draft.workers["both"].endswith(" ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}")
 
 
 def test_commands_get_the_variables_that_heroku_sets() -> None:
     procfile = "web: bash web.sh\nmail: python scripts/mail.py"
-    found = describe({**FLASK, "Procfile": procfile, "web.sh": "gunicorn a:b"})
-    assert {"WEB_CONCURRENCY": "2", "PYTHONPATH": "."}.items() <= found.environment.items()
+    draft = describe({**FLASK, "Procfile": procfile, "web.sh": "gunicorn a:b"})
+    assert {"WEB_CONCURRENCY": "2", "PYTHONPATH": "."}.items() <= draft.environment.items()
 
 
 @pytest.mark.parametrize(("program", "status"), [("true", 0), ("false", 1)])

@@ -10,9 +10,9 @@ SETTINGS = "site_/settings.py"
 
 
 def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
-    found = describe(DJANGO)
-    assert found.command.startswith("gunicorn site_.wsgi:application --bind 127.0.0.1:$PORT ")
-    assert found.environment == {
+    draft = describe(DJANGO)
+    assert draft.command.startswith("gunicorn site_.wsgi:application --bind 127.0.0.1:$PORT ")
+    assert draft.environment == {
         "DJANGO_SETTINGS_MODULE": "site_.settings",
         "DB": "postgres",
         "WHERE": "{database.host}",
@@ -22,11 +22,11 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
         "HOSTS": "a.test b.test",
         "SITE_ROOT": "https://a.test",
     }
-    assert (found.generated, found.needed) == (["SIGNING"], ["MAIL_HOST"])
-    assert (found.python_packages, found.packages) == (["gunicorn"], ["libpq5"])
-    assert [each.split()[2] for each in found.build] == ["collectstatic", "compress"]
-    assert found.migrate == ["python manage.py migrate --noinput"]
-    assert (found.static, found.gaps) == ({"/static/": "collected"}, [])
+    assert (draft.generated, draft.needed) == (["SIGNING"], ["MAIL_HOST"])
+    assert (draft.python_packages, draft.packages) == (["gunicorn"], ["libpq5"])
+    assert [command.split()[2] for command in draft.build] == ["collectstatic", "compress"]
+    assert draft.migrate == ["python manage.py migrate --noinput"]
+    assert (draft.static, draft.gaps) == ({"/static/": "collected"}, [])
 
 
 @pytest.mark.parametrize(
@@ -44,8 +44,8 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
     ],
 )
 def test_debugging_is_switched_off_as_the_code_spells_it(code: str, environment: dict[str, str]) -> None:
-    found = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"})
-    assert found.environment == {"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}
+    draft = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"})
+    assert draft.environment == {"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}
 
 
 @pytest.mark.parametrize(
@@ -65,8 +65,8 @@ def test_debugging_is_switched_off_as_the_code_spells_it(code: str, environment:
     ],
 )
 def test_only_a_plainly_named_variable_gets_a_value(code: str, environment: dict[str, str]) -> None:
-    found = describe({**DJANGO, SETTINGS: code})
-    assert (found.environment, found.generated) == ({"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}, [])
+    draft = describe({**DJANGO, SETTINGS: code})
+    assert (draft.environment, draft.generated) == ({"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}, [])
 
 
 def test_a_second_database_and_the_mode_of_another_service_are_left_to_the_user() -> None:
@@ -75,9 +75,9 @@ DATABASES = {"default": env.db(), "old": {"HOST": env("DB_HOST")}}
 REPORTS = env("REPORTS_DATABASE_URL")
 PAYMENTS = env("PAY_ENV", default="development")
 """
-    found = describe({**DJANGO, SETTINGS: code})
-    assert list(found.environment) == ["DJANGO_SETTINGS_MODULE"]
-    assert set(found.needed) == {"DB_HOST", "REPORTS_DATABASE_URL"}
+    draft = describe({**DJANGO, SETTINGS: code})
+    assert list(draft.environment) == ["DJANGO_SETTINGS_MODULE"]
+    assert set(draft.needed) == {"DB_HOST", "REPORTS_DATABASE_URL"}
 
 
 FIXED = """
@@ -89,8 +89,8 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3"}}
 
 
 def test_fixed_settings_are_left_to_the_deploy_whose_remedy_needs_a_driver() -> None:
-    found = describe({**DJANGO, SETTINGS: FIXED, "requirements.txt": "django\ngunicorn"})
-    assert (found.gaps, found.python_packages) == ([], ["psycopg2-binary"])
+    draft = describe({**DJANGO, SETTINGS: FIXED, "requirements.txt": "django\ngunicorn"})
+    assert (draft.gaps, draft.python_packages) == ([], ["psycopg2-binary"])
 
 
 def test_the_settings_for_production_are_chosen_and_override_their_base() -> None:
@@ -107,32 +107,32 @@ STATIC_ROOT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "files")
         "src/conf/base.py": f'{FIXED}A = ["django.contrib.staticfiles"]\nSTATIC_URL = "/s/"',
         "src/conf/prod.py": production,
     }
-    found = describe(files)
-    assert found.environment == {"DJANGO_SETTINGS_MODULE": "conf.prod", "PYTHONPATH": "src"}
-    assert (found.gaps, found.generated, found.requires_tls) == ([], ["KEY"], True)
-    assert (found.static, found.python_packages) == ({"/s/": "src/files"}, ["psycopg2-binary"])
+    draft = describe(files)
+    assert draft.environment == {"DJANGO_SETTINGS_MODULE": "conf.prod", "PYTHONPATH": "src"}
+    assert (draft.gaps, draft.generated, draft.requires_tls) == ([], ["KEY"], True)
+    assert (draft.static, draft.python_packages) == ({"/s/": "src/files"}, ["psycopg2-binary"])
 
 
 def test_the_key_of_another_service_is_asked_for_and_not_made_up() -> None:
     bucket = 'STORAGES = {"default": {"OPTIONS": {"secret_key": os.environ["BUCKET_KEY"]}}}'
-    found = describe(DJANGO | {SETTINGS: f"{DJANGO[SETTINGS]}\n{bucket}"})
-    assert (found.generated, "BUCKET_KEY" in found.needed) == (["SIGNING"], True)
+    draft = describe(DJANGO | {SETTINGS: f"{DJANGO[SETTINGS]}\n{bucket}"})
+    assert (draft.generated, "BUCKET_KEY" in draft.needed) == (["SIGNING"], True)
 
 
 def test_flask_with_a_factory_and_celery() -> None:
-    found = describe(FLASK)
-    assert found.command.startswith("gunicorn 'hats:create_app()' ")
-    assert found.environment == {
+    draft = describe(FLASK)
+    assert draft.command.startswith("gunicorn 'hats:create_app()' ")
+    assert draft.environment == {
         "FLASK_APP": "hats:create_app()",
         "FLASK_CONFIG": "production",
         "HATS_DB": "postgresql+psycopg://{database.location}",
         "REDIS_URL": "{queue.url}",
         "CELERY_BROKER_URL": "{queue.url}",
     }
-    assert found.workers["celery"].startswith("celery --app make_celery:celery_app worker")
-    assert (found.run_once, found.migrate) == (["beat"], ["flask db upgrade"])
-    assert (found.generated, found.needed, found.uses_redis) == (["SECRET_KEY"], [], True)
-    assert found.python_packages == ["redis", "packaging", "gunicorn"]
+    assert draft.workers["celery"].startswith("celery --app make_celery:celery_app worker")
+    assert (draft.run_once, draft.migrate) == (["beat"], ["flask db upgrade"])
+    assert (draft.generated, draft.needed, draft.uses_redis) == (["SECRET_KEY"], [], True)
+    assert draft.python_packages == ["redis", "packaging", "gunicorn"]
 
 
 @pytest.mark.parametrize("more", ["", 'env("CACHE_URL")'])
@@ -156,15 +156,15 @@ def test_the_worker_of_rq_follows_an_application_that_takes_only_a_host() -> Non
 
 
 def test_fastapi_in_a_workspace_with_a_front_end_and_a_committed_env_file() -> None:
-    found = describe(FASTAPI, "api")
-    assert found.command.startswith("uvicorn app.main:api --host 127.0.0.1 ")
-    assert found.environment == {
+    draft = describe(FASTAPI, "api")
+    assert draft.command.startswith("uvicorn app.main:api --host 127.0.0.1 ")
+    assert draft.environment == {
         "DATABASE_URL": "postgresql+asyncpg://{database.location}",
         "TITLE": "Hats",
     }
-    assert (found.build, found.migrate) == (["rm -f ../.env"], ["python -m alembic upgrade head"])
-    assert (found.generated, list(found.needed)) == (["SECRET_KEY"], ["OWNER"])
-    assert found.frontend == {
+    assert (draft.build, draft.migrate) == (["rm -f ../.env"], ["python -m alembic upgrade head"])
+    assert (draft.generated, list(draft.needed)) == (["SECRET_KEY"], ["OWNER"])
+    assert draft.frontend == {
         "command": "cd ../frontend && bun install --frozen-lockfile && VITE_API=/v1 bun run build",
         "output": "app/web",
     }
@@ -172,16 +172,16 @@ def test_fastapi_in_a_workspace_with_a_front_end_and_a_committed_env_file() -> N
 
 def test_a_wildcard_is_an_allowed_host_but_not_the_site_s_address() -> None:
     project = ProjectFiles({path: text.encode() for path, text in DJANGO.items()}, ".")
-    found = describe_project(project, ("*.a.test", "a.test")).environment
-    assert (found["HOSTS"], found["SITE_ROOT"]) == (".a.test a.test", "https://a.test")
+    draft = describe_project(project, ("*.a.test", "a.test")).environment
+    assert (draft["HOSTS"], draft["SITE_ROOT"]) == (".a.test a.test", "https://a.test")
 
 
 def test_a_declared_queue_without_a_worker_is_named() -> None:
-    found = describe({"Procfile": "web: uvicorn main:app", "requirements.txt": "arq"})
-    assert "Add its worker" in found.lacks_worker
+    draft = describe({"Procfile": "web: uvicorn main:app", "requirements.txt": "arq"})
+    assert "Add its worker" in draft.lacks_worker
 
 
 @pytest.mark.parametrize("path", ["deploy/mail.timer", "crontab", "etc/cron.d/mail", "app.json"])
 def test_the_schedule_of_another_system_is_named(path: str) -> None:
-    found = describe({**DJANGO, path: '{"cron": []}', "docs/cron.md": ""})
-    assert f"The schedules of {path} don't run here." in found.lacks_jobs
+    draft = describe({**DJANGO, path: '{"cron": []}', "docs/cron.md": ""})
+    assert f"The schedules of {path} don't run here." in draft.lacks_jobs
