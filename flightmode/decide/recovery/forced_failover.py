@@ -1,5 +1,9 @@
 """The steps between the detach and the claim of a forced failover: get the longest history, and prove it.
 
+The standby replays its own WAL, asks the witness and the storages what they have, and plans the longest history.
+It then fetches and replays the rest.  It stops if a reachable copy has more than the plan, or if the fetched WAL
+does not continue its own, because no WAL can be added after a promotion.
+
 No automatic failover comes here.  A node in the sync set has every acknowledged commit.
 """
 

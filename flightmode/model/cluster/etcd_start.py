@@ -3,6 +3,9 @@
 A member that has lost a part of its log has forgotten its votes, and the writes that it confirmed.
 Under its old ID it could help to elect a leader that lacks them.  So it returns as a new member,
 which only a majority of the others can allow.
+
+A disk that loses writes can roll back the log and the database file together.  The data then looks whole,
+and etcd exits with "tocommit ... is out of range".  So a member that keeps exiting is replaced too.
 """
 
 from enum import Enum, auto

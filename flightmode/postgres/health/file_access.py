@@ -2,6 +2,8 @@
 
 The server never opens such a stray file, so nothing else shows it.  But pg_basebackup and pgBackRest read every
 file of the primary, and pg_rewind also overwrites those of its target.  Each of them fails at the first such file.
+
+A `lost+found` at the top of a tablespace counts too, because pg_rewind enters it.  Access control lists are not read.
 """
 
 import os
