@@ -18,8 +18,8 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.app.releases import ARCHIVES_DIR
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.app.deploy.orders.conductor import Conductor
-from flightmode.parts.app.deploy.orders.execute_step import encode_step
-from flightmode.parts.app.deploy.orders.order_session import OrderSession, Superseded
+from flightmode.parts.app.deploy.orders.runner_steps import encode_step
+from flightmode.parts.app.deploy.orders.session import OrderSession, Superseded
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.app.machines.links import MachineLink
 from flightmode.parts.app.machines.runner.relay import RunnerLink, open_relay

@@ -11,7 +11,7 @@ from pathlib import Path
 from flightmode.config import parse_config
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
-from flightmode.parts.app.deploy.orders.execute_step import execute_step
+from flightmode.parts.app.deploy.orders.runner_steps import execute_step
 from flightmode.parts.app.machines.runner.serve import serve_steps
 from flightmode.signals import reset_signals
 

@@ -54,8 +54,9 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.parts.app.deploy.api.routes import ReleaseRoutes
 from flightmode.parts.app.deploy.ci.secret import CiAccess
-from flightmode.parts.app.deploy.orders import archive_upload, order_client, ordered_deploy
-from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
+from flightmode.parts.app.deploy.orders import client, commands
+from flightmode.parts.app.deploy.orders import upload as archive_upload
+from flightmode.parts.app.deploy.orders.commands import CiOrders, OwnerOrders
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.deploy.rules.orders import OrderTargets, end_order
 from flightmode.parts.app.deploy.store.archives import KEPT_S, UploadedArchives
@@ -166,9 +167,9 @@ async def bed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         return DeployResult(NODES, "by-ssh")
 
     monkeypatch.setattr(Deployer, "rollback", roll_back_by_ssh)
-    monkeypatch.setattr(ordered_deploy, "operator_client", made.open_client)
+    monkeypatch.setattr(commands, "operator_client", made.open_client)
     monkeypatch.setattr(CiAccess, "open_client", made.open_client)
-    monkeypatch.setattr(order_client, "POLL_S", 0.01)
+    monkeypatch.setattr(client, "POLL_S", 0.01)
     monkeypatch.setattr(archive_upload, "RETRY_S", 0.01)
     monkeypatch.setattr(archive_upload, "GRACE_S", WAIT_S)
     await made.records.update(lambda _: ReleasesRecord(deploys=DeployRecord(history=("a", "b", "c")), deployed="c"))
@@ -280,13 +281,13 @@ async def test_a_catch_up_refuses_no_deploy(bed: Bed) -> None:
 
 
 async def test_an_order_that_nobody_begins_is_no_success(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(order_client, "BEGIN_S", 0.1)
+    monkeypatch.setattr(client, "BEGIN_S", 0.1)
     with pytest.raises(DeployOutcomeUnknown, match="no database node has begun"):
         await bed.owner.deploy_commit(PACKED)
 
 
 async def test_a_rollback_that_no_steward_begins_uses_ssh(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(order_client, "BEGIN_S", 0.1)
+    monkeypatch.setattr(client, "BEGIN_S", 0.1)
     await bed.owner.rollback()
     assert bed.by_ssh == ["b"]
 
@@ -294,7 +295,7 @@ async def test_a_rollback_that_no_steward_begins_uses_ssh(bed: Bed, monkeypatch:
 async def test_after_silence_a_repeated_rollback_uses_ssh_and_names_its_release(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(order_client, "SILENT_S", 0.1)
+    monkeypatch.setattr(client, "SILENT_S", 0.1)
     task, _ = await bed.begin(bed.owner.rollback())
     await bed.stop_nodes(*NODES)
     with pytest.raises(DeployOutcomeUnknown, match="outcome is unknown"):
@@ -328,7 +329,7 @@ async def test_a_rollback_that_met_a_trial_does_not_go_beyond_it(bed: Bed) -> No
 
 
 async def test_ssh_follows_an_order_in_doubt_only_with_its_release(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(order_client, "ACCEPT_S", 0.05)
+    monkeypatch.setattr(client, "ACCEPT_S", 0.05)
     bed.faults = dict.fromkeys(NODES, lose_answers(lambda scope: scope["path"] == ORDERS_PATH))
     await bed.owner.rollback()
     await bed.records.update(lambda _: ReleasesRecord())
@@ -385,8 +386,8 @@ async def test_ci_packs_by_the_clusters_settings_and_goes_back_only_once(bed: Be
 
 def test_a_deploy_joins_an_open_one_only_if_the_archive_is_the_same() -> None:
     request = OrderRequest("1", OrderKind.DEPLOY, "a", "0" * 64)
-    assert order_client.is_same_order(replace(request, id="2", release="a-5f52ed1f"), request)
-    assert not order_client.is_same_order(replace(request, id="2", digest="1" * 64), request)
+    assert client.is_same_order(replace(request, id="2", release="a-5f52ed1f"), request)
+    assert not client.is_same_order(replace(request, id="2", digest="1" * 64), request)
 
 
 async def test_only_the_owner_s_rollback_ends_a_deploy_and_a_repetition_goes_no_further(bed: Bed) -> None:
@@ -428,8 +429,8 @@ async def test_only_the_layers_that_no_kept_release_has_are_uploaded(bed: Bed) -
 
 
 async def test_a_slow_upload_renews_its_earlier_chunks(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert order_client.RENEW_S < KEPT_S / 2
-    monkeypatch.setattr(order_client, "RENEW_S", 0)
+    assert client.RENEW_S < KEPT_S / 2
+    monkeypatch.setattr(client, "RENEW_S", 0)
     first = next(iter(CHUNKS))
     reads = list[str]()
 

@@ -22,7 +22,7 @@ import tomlkit
 from bench.harness.ports import free_port
 from flightmode.model.app.app_paths import CURRENT, HOME
 from flightmode.model.app.releases import ORDERS_PATH, PATH, OrderOutcome, ReleasesOverview, ReleasesRecord
-from flightmode.parts.app.deploy.orders.order_client import find_outcome
+from flightmode.parts.app.deploy.orders.client import find_outcome
 from flightmode.pki import CertificateAuthority, write_private
 from flightmode.store import codec
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage

@@ -18,7 +18,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.deploy.provision import unit_scripts as app_commands
+from flightmode.parts.app.deploy.provision import settings_scripts as app_commands
 from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.run import scripts as one_off_scripts
 from flightmode.parts.app.deploy.staging import site_files

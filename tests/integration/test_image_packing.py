@@ -21,7 +21,7 @@ from flightmode.model.app.image_release import LAYER_CHUNK_BYTES, ImageRelease
 from flightmode.model.app.releases import DeployResult
 from flightmode.operations.local.progress_events import ignore_progress
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess, render_ci_secret
-from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, ClusterPacking
+from flightmode.parts.app.deploy.orders.commands import CiOrders, ClusterPacking
 from flightmode.parts.app.release.archive import PackedRelease, read_image
 from flightmode.parts.app.release.image.build_context import export_build_context
 from flightmode.parts.app.release.image.fetch_image import parse_reference

@@ -36,7 +36,7 @@ from flightmode.model.wal.restorable_wal import RestorableWal
 from flightmode.model.wal.timeline import StoredTimeline
 from flightmode.model.web.entry import DnsDutyState, DnsProviderTrial, EntryProbes, EntryRequests, SiteCertificate
 from flightmode.model.web.floating_address import FloatingRecord
-from flightmode.parts.app.deploy.orders.ordered_deploy import UnseenRollback
+from flightmode.parts.app.deploy.orders.commands import UnseenRollback
 from flightmode.parts.app.machines.trusted_digests import KnownDigests
 from flightmode.parts.app.project.rules.build_plan import BuildPlan
 from flightmode.parts.app.workers.rules.stalls import StallHistory

@@ -23,7 +23,7 @@ from flightmode.operations.checks.flight_guard import refuse_known_flight, requi
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE
-from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, OwnerOrders
+from flightmode.parts.app.deploy.orders.commands import CiOrders, OwnerOrders
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.deploy.staging.deploy import StagingDeploy
 from flightmode.parts.app.project.git_commit import refuse_other_checkout

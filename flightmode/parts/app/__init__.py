@@ -11,7 +11,7 @@ The table [app] of flightmode.toml turns them all on, and `hooks/` adds them to 
 From a commit to a running process
   1. `flightmode deploy` (cli/commands/deploy.py) calls `pack_release` in release/source/pack.py.  It makes one
      archive of the commit's files and the plan of their build.  release/image/pack.py does so for an image.
-  2. `OwnerOrders.deploy_commit` (deploy/orders/ordered_deploy.py) uploads the archive to the database nodes, and
+  2. `OwnerOrders.deploy_commit` (deploy/orders/commands.py) uploads the archive to the database nodes, and
      submits an *order*: a signed request, stored in etcd.  The command only watches from here on.
   3. A node's steward starts the *conductor* (deploy/orders/conductor.py), the process that carries the order out.
      It locks the machines, and calls `ReleaseChange.deploy`, which calls `DeployRollout.roll_out`.

@@ -17,8 +17,8 @@ from flightmode.model.app.releases import DeployResult
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import NodeResponse
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess, render_ci_secret
-from flightmode.parts.app.deploy.orders import ordered_deploy
-from flightmode.parts.app.deploy.orders.ordered_deploy import CiOrders, ClusterPacking
+from flightmode.parts.app.deploy.orders import commands
+from flightmode.parts.app.deploy.orders.commands import CiOrders, ClusterPacking
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.release.archive import PackedRelease
 from tests.unit.commands import flightmode
@@ -34,7 +34,7 @@ def _older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
         return NodeResponse(node, 404, {})
 
     monkeypatch.delenv(SECRET_VARIABLE, raising=False)
-    monkeypatch.setattr(ordered_deploy, "operator_client", lambda *_: nullcontext(SimpleNamespace(get=get)))
+    monkeypatch.setattr(commands, "operator_client", lambda *_: nullcontext(SimpleNamespace(get=get)))
 
 
 def test_the_verbs_wait_for_the_landing_and_print_json(

@@ -11,7 +11,7 @@ from flightmode.config import parse_config
 from flightmode.model.app import app_paths
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
 from flightmode.parts.app.deploy.provision import facts as app_facts
-from flightmode.parts.app.deploy.provision import unit_scripts
+from flightmode.parts.app.deploy.provision import settings_scripts
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, render_sandbox
 from flightmode.parts.app.workers import steps
 from flightmode.parts.entry.provision.plan import plan_entry_removal
@@ -128,11 +128,11 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
         dict.fromkeys(("environment", app_paths.WEB_UNIT, app_paths.worker_unit("b")), "new"),
     )
     for _ in range(2):
-        run(unit_scripts.BEGIN)
+        run(settings_scripts.BEGIN)
         for name in new:
-            (at(unit_scripts.NEXT) / name).write_text("new")
-            os.chmod(at(unit_scripts.NEXT) / name, 0o600)
-        run(unit_scripts.install_files_command(unit_scripts.NEXT))
+            (at(settings_scripts.NEXT) / name).write_text("new")
+            os.chmod(at(settings_scripts.NEXT) / name, 0o600)
+        run(settings_scripts.install_files_command(settings_scripts.NEXT))
     assert installed() == {**new, PROXY: "old"}
     assert at(app_paths.ENVIRONMENT).stat().st_mode & 0o777 == 0o600
     assert at("calls").read_text().splitlines()[:5] == [
@@ -143,11 +143,11 @@ def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -
         "daemon-reload",
     ]
     assert app_facts.parse_app_facts(run(app_facts.SCRIPT)).is_unfinished
-    run(unit_scripts.install_files_command(unit_scripts.BEFORE))
-    run(unit_scripts.END)
+    run(settings_scripts.install_files_command(settings_scripts.BEFORE))
+    run(settings_scripts.END)
     assert installed() == old
     assert facts_with_parts.parse_facts(f"{run(app_facts.SCRIPT)}end") == replace(
         facts_with_parts.parse_facts("end") or HostFacts(), app=has(WITH_MAIL).app
     )
-    run(unit_scripts.STOP_ALL)
+    run(settings_scripts.STOP_ALL)
     assert [each.name for each in at(UNITS).iterdir()] == [PROXY]

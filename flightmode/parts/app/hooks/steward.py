@@ -9,7 +9,7 @@ from flightmode.steward.hooks import StewardHooks, StewardSetup
 def _build_duties(setup: StewardSetup) -> Iterable[Duty]:
     if not setup.has_database:
         return ()
-    from flightmode.parts.app.deploy.orders.build_duties import build_release_duties
+    from flightmode.parts.app.deploy.orders.duties import build_release_duties
 
     return build_release_duties(setup)
 

@@ -21,7 +21,7 @@ How a step reaches a machine
      - Over SSH, `SshLink` renders the step on the owner's computer, and runs the command.
      - A conductor, which is a deploy's process on a database node, sends the step as data to the machine's runner
        (`runner/`).  The runner is root, so it takes no command text: it validates and renders the step itself, and
-       accepts only those that `deploy/orders/execute_step.py` lists.
+       accepts only those that `deploy/orders/runner_steps.py` lists.
   3. A step that runs the user's code, such as a build or a migration, does so in a transient unit (`sandbox.py`).
 
 The stored state (`model/app/app_paths.py` has all names; the staging site has a second set)

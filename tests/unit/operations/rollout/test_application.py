@@ -21,7 +21,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.operations.rollout import provision, rolling_update
 from flightmode.operations.rollout.hooks import Rollout, finish_rollout
-from flightmode.parts.app.deploy.provision import app_update, unit_scripts
+from flightmode.parts.app.deploy.provision import app_update, settings_scripts
 from flightmode.parts.app.deploy.provision.app_update import AppUpdate
 from flightmode.parts.app.deploy.restart import Act
 from flightmode.parts.app.machines.image_access import render_removal
@@ -42,13 +42,13 @@ CONFIG = parse_config(f'{TEXT}[app]\ncommand = "serve"\n')
 HERE = ClusterDir(CONFIG, Path("/c/flightmode.toml"))
 RESTART, RELEASE, REMOVE = AppWork.RESTART, AppWork.RELEASE, AppWork.REMOVE
 NAMES = {
-    unit_scripts.BEGIN: "save",
-    unit_scripts.install_files_command(unit_scripts.NEXT): "new",
-    unit_scripts.install_files_command(unit_scripts.BEFORE): "old",
-    unit_scripts.RESTART: "restart",
-    unit_scripts.END: "end",
+    settings_scripts.BEGIN: "save",
+    settings_scripts.install_files_command(settings_scripts.NEXT): "new",
+    settings_scripts.install_files_command(settings_scripts.BEFORE): "old",
+    settings_scripts.RESTART: "restart",
+    settings_scripts.END: "end",
     runner_units.REMOVAL
-    + unit_scripts.STOP_ALL
+    + settings_scripts.STOP_ALL
     + monitoring.REMOVAL
     + firewall.REMOVAL
     + render_removal(PRODUCTION)
@@ -58,7 +58,7 @@ NAMES = {
 
 def render_step(script: str) -> str:
     """Only the restart writes nothing."""
-    return script if script == unit_scripts.RESTART else render_flushed(script)
+    return script if script == settings_scripts.RESTART else render_flushed(script)
 
 
 @dataclass
@@ -90,7 +90,7 @@ class World:
             return RemoteCommandResult(int(name == self.down and "Flightmode-probe" in command), "", "")
 
         async def put(path: str, _: bytes, *, mode: int, owner: str) -> None:
-            assert path.startswith(unit_scripts.NEXT)
+            assert path.startswith(settings_scripts.NEXT)
             assert mode == (0o600 if "environment" in path else 0o644)
 
         return SimpleNamespace(run=run, put=put)

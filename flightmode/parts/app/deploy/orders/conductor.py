@@ -29,13 +29,13 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import open_traffic
 from flightmode.parts.app.deploy.lagging_machines import catch_up
-from flightmode.parts.app.deploy.orders.conducted_machines import (
+from flightmode.parts.app.deploy.orders.customer_judge import CustomerJudge
+from flightmode.parts.app.deploy.orders.session import (
     ConductedMachines,
+    OrderSession,
     choose_catch_up_settings,
     dump_serving_settings,
 )
-from flightmode.parts.app.deploy.orders.customer_judge import CustomerJudge
-from flightmode.parts.app.deploy.orders.order_session import OrderSession
 from flightmode.parts.app.deploy.release_change import ReleaseChange
 from flightmode.parts.app.deploy.restart import restart_everywhere
 from flightmode.parts.app.deploy.rules.orders import close_trial, has_unfinished_trial, watch_return

@@ -15,7 +15,7 @@ sees the unfinished change, begins with that machine, and can still restore the 
 Reading order
   facts.py               reads the state of a host's application
   plan.py                decides what a host needs
-  app_update.py          the steps above.  unit_scripts.py has their shell commands
+  app_update.py          the steps above.  settings_scripts.py has their shell commands
   check_settings.py      step 1
   removal.py             removes the application and the staging site from a host
   unexpanded_secrets.py  warns of secrets whose value changes after an upgrade from 0.3.0 or ce759504

@@ -17,11 +17,11 @@ from flightmode.operations.clients.ssh import connect_to_hosts
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
-from flightmode.parts.app.deploy.provision import unit_scripts
+from flightmode.parts.app.deploy.provision import settings_scripts
 from flightmode.parts.app.deploy.provision.check_settings import check_new_settings
 from flightmode.parts.app.deploy.provision.removal import plan_app_removal
+from flightmode.parts.app.deploy.provision.settings_scripts import BEFORE, NEXT
 from flightmode.parts.app.deploy.provision.unexpanded_secrets import warn_of_changing_secrets
-from flightmode.parts.app.deploy.provision.unit_scripts import BEFORE, NEXT
 from flightmode.parts.app.deploy.restart import restart_drained
 from flightmode.parts.app.machines.links import run_on_each
 from flightmode.parts.app.machines.unit_scripts import check_health
@@ -32,8 +32,8 @@ from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import AppWork
 from flightmode.shell_template import sh
 
-_RESTART = ProvisionStep("restart the application", unit_scripts.RESTART, lasts=True, writes=False)
-_END = ProvisionStep("forget the application's previous settings", unit_scripts.END)
+_RESTART = ProvisionStep("restart the application", settings_scripts.RESTART, lasts=True, writes=False)
+_END = ProvisionStep("forget the application's previous settings", settings_scripts.END)
 
 
 @dataclass(slots=True)
@@ -142,9 +142,9 @@ class AppUpdate:
         try:
             await self._run_steps_drained(
                 host,
-                ProvisionStep("save the application's settings", unit_scripts.BEGIN),
+                ProvisionStep("save the application's settings", settings_scripts.BEGIN),
                 ProvisionStep("upload its new settings", files=files),
-                ProvisionStep("install its new settings", unit_scripts.install_files_command(NEXT), lasts=True),
+                ProvisionStep("install its new settings", settings_scripts.install_files_command(NEXT), lasts=True),
                 _RESTART,
             )
         except DeployUnfinished:
@@ -161,7 +161,9 @@ class AppUpdate:
 
     async def _restore_settings(self, host: DesiredHost) -> str:
         """Restore the previous settings, and return a sentence about the outcome."""
-        restore = ProvisionStep("restore the previous settings", unit_scripts.install_files_command(BEFORE), lasts=True)
+        restore = ProvisionStep(
+            "restore the previous settings", settings_scripts.install_files_command(BEFORE), lasts=True
+        )
         try:
             # The workers that flightmode.toml names may not exist with these settings.
             await self._run_steps_drained(host, restore, _RESTART, _END, units=[WEB_UNIT])

@@ -18,7 +18,7 @@ from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.parts.app.deploy.provision.unit_scripts import BEFORE, INSTALLED
+from flightmode.parts.app.deploy.provision.settings_scripts import BEFORE, INSTALLED
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
 from flightmode.parts.app.machines.links import connect_by_ssh, run_on_each

@@ -4,7 +4,7 @@ from typing import Final
 
 from flightmode.model.app import app_paths
 from flightmode.model.hosts.optional_part_host_facts import AppFacts
-from flightmode.parts.app.deploy.provision.unit_scripts import BEFORE, INSTALLED
+from flightmode.parts.app.deploy.provision.settings_scripts import BEFORE, INSTALLED
 
 _LIST_VARIABLES: Final = r"""awk '
     !quoted && /^[A-Za-z_][A-Za-z0-9_]*="/ { print "app variable", substr($0, 1, index($0, "=") - 1) }

@@ -5,7 +5,7 @@ from dataclasses import replace
 from os.path import basename
 
 from flightmode.config import Config
-from flightmode.parts.app.deploy.provision.unit_scripts import remove_workers
+from flightmode.parts.app.deploy.provision.settings_scripts import remove_workers
 from flightmode.parts.app.workers.steps import FINISH_TASKS
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from flightmode.model.app import app_paths
-from flightmode.parts.app.deploy.provision.unit_scripts import STOP_ALL
+from flightmode.parts.app.deploy.provision.settings_scripts import STOP_ALL
 from flightmode.parts.app.deploy.staging.provision import SITE_REMOVAL
 from flightmode.parts.app.machines.image_access import render_removal
 from flightmode.parts.app.machines.provision import firewall, runner_units

@@ -12,7 +12,7 @@ Any call or reply can be lost, and the conductor then repeats the call.  That is
 an id before it gets the step, and runs each id once.  A restarted runner knows no earlier id, so the conductor learns
 that the step's outcome is unknown.
 
-Steps are opaque here: `deploy/orders/execute_step.py` encodes, validates and runs them.  Read `messages.py` and
+Steps are opaque here: `deploy/orders/runner_steps.py` encodes, validates and runs them.  Read `messages.py` and
 `paths.py`, then `relay.py` (the conductor's end), `routes.py` (the API) and `serve.py` (the runner).  `wake.py` runs
 in the proxy.  `verified_client.py` says whom both ends trust.
 """

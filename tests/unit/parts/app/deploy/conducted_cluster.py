@@ -14,8 +14,8 @@ from flightmode.errors import (
 from flightmode.model.app.release_watch import TrialVerdict
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder, ReleasesRecord
 from flightmode.parts.app.deploy.orders import conductor
-from flightmode.parts.app.deploy.orders.execute_step import encode_step, render_request
-from flightmode.parts.app.deploy.orders.order_session import OrderSession
+from flightmode.parts.app.deploy.orders.runner_steps import encode_step, render_request
+from flightmode.parts.app.deploy.orders.session import OrderSession
 from flightmode.parts.app.deploy.store.records import ReleaseRecords
 from flightmode.parts.app.machines.steps import MachineStep
 from flightmode.parts.app.machines.trusted_digests import compute_digest

@@ -26,8 +26,8 @@ from flightmode.model.app.release_watch import ReturnWatch
 from flightmode.model.app.releases import OrderKind, OrderRequest, ReleaseOrder, ReleasesRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
-from flightmode.parts.app.deploy.orders import conductor, order_session
-from flightmode.parts.app.deploy.orders.order_session import Superseded
+from flightmode.parts.app.deploy.orders import conductor, session
+from flightmode.parts.app.deploy.orders.session import Superseded
 from flightmode.parts.app.deploy.restart import restart_drained
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release
@@ -399,7 +399,7 @@ async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(
 ) -> None:
     cluster.lives = changes
     with monkeypatch.context() as patch:
-        patch.setattr(order_session, "end_order", Mock(side_effect=Killed))
+        patch.setattr(session, "end_order", Mock(side_effect=Killed))
         with pytest.raises(Killed):
             await cluster.order(OrderKind.DEPLOY, release)
     cluster.lives = -1

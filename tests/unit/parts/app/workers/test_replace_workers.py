@@ -11,7 +11,7 @@ from subprocess import PIPE
 import pytest
 
 from flightmode.model.app import app_paths, app_report
-from flightmode.parts.app.deploy.provision import unit_scripts
+from flightmode.parts.app.deploy.provision import settings_scripts
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.app.machines.unit_scripts import STILL_FINISHING
 from flightmode.parts.app.workers import replace_workers, steps
@@ -100,7 +100,7 @@ def test_a_worker_is_paused_before_provision_removes_it(tmp_path: Path) -> None:
     (tmp_path / "etc/next" / app_paths.WEB_UNIT).touch()
     (tmp_path / "units" / MAIL).touch()
     machine.program("bin/systemctl", '#!/bin/sh\necho MainPID=0; [ "$1" != disable ] || ls $MACHINE/workers >&2')
-    result = machine.sh(unit_scripts.install_files_command(unit_scripts.NEXT))
+    result = machine.sh(settings_scripts.install_files_command(settings_scripts.NEXT))
     assert (result.status, result.err.split()) == (0, [f"flightmode-worker-mail{app_report.PAUSED}"])
     assert [path.name for path in (*tmp_path.glob("units/*"), *tmp_path.glob("workers/*"))] == [app_paths.WEB_UNIT]
 

@@ -41,8 +41,8 @@ from flightmode.model.app.releases import (
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess
-from flightmode.parts.app.deploy.orders.archive_upload import TRANSIENT_ERRORS
-from flightmode.parts.app.deploy.orders.order_client import OrderClient, describe_order, find_outcome, require_result
+from flightmode.parts.app.deploy.orders.client import OrderClient, describe_order, find_outcome, require_result
+from flightmode.parts.app.deploy.orders.upload import TRANSIENT_ERRORS
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.deploy.owner_files import read_owner_files
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release

@@ -33,7 +33,7 @@ from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.clients.api import ClusterClient, NodeResponse, error_from_response
 from flightmode.operations.clients.https import RequestNotSent
 from flightmode.operations.local.progress_events import Caution, Report
-from flightmode.parts.app.deploy.orders.archive_upload import TRANSIENT_ERRORS, ArchiveUpload
+from flightmode.parts.app.deploy.orders.upload import TRANSIENT_ERRORS, ArchiveUpload
 from flightmode.parts.app.deploy.rules.orders import Orderer, gives_way
 from flightmode.parts.app.release.archive import PackedRelease, read_image
 from flightmode.polling import Poll
