@@ -13,7 +13,7 @@ Planning a build (`deploy` and `check`, through release/source/pack.py)
      `WheelSurvey.rank_minors` orders the Pythons by that answer.
   4. If the build or the migration fails, `explain_build` or `explain_migration` finds the cause in the output.
 
-Drafting [app] (`init --app`; `check` repeats steps 1 and 2 for its warnings)
+Drafting [app] (`init --app`; `check` repeats step 2 for its warnings)
   1. `choose_dockerfile` decides between an image and a build from source.
   2. `describe_project` or `describe_image` passes a `ProjectDescription` to each reader in draft/, which adds
      settings, guesses and warnings to it.

@@ -6,8 +6,8 @@ prepares it while the old release still serves.  `deploy/rollout.py` calls steps
 The flow, for source code
   1. `pack_release` (source/pack.py, on the user's computer) exports the commit, plans its build with `project/`, builds
      the front end, and writes all three into one archive.  It names the release by the commit and by a hash of
-     `app.build`, `migrate`, `database`, `python_packages` and the front end's output.  The deploy adds a suffix if that
-     name already belongs to another archive.
+     `app.build`, `app.migrate`, `app.database`, `app.python_packages` and the front end's output.  The deploy adds a
+     suffix if that name already belongs to another archive.
   2. `choose_builder` (builder.py) looks into the archive, and returns a `SourceBuilder` or an `ImageBuilder`.
   3. `SourceBuilder.build` sends the archive to each machine, and `PythonChoice` picks one Python for all of them.  The
      step `Build` (source/steps.py) then installs uv and that Python.  In a sandbox, as the application's user, it
@@ -31,8 +31,9 @@ The stored state, in /opt/flightmode-app on each machine (model/app/app_paths.py
 
 After an interruption
   Every step can be repeated.  A build that was cut off has no marker, so the next deploy deletes its directory and
-  starts again.  A machine that has the marker does not build that release again.  Static files get their names only
-  after they are flushed, and nginx switches to a new tree of them in one rename.  The check only reads the database.
+  starts again.  If the machine has rebooted during a build, the cache is deleted too, because its files may be empty.
+  A machine that has the marker does not build that release again.  Static files get their names only after they are
+  flushed, and nginx switches to a new tree of them in one rename.  The check only reads the database.
   A rollback, a catch-up or a new conductor may lack the archive, and gets it from a machine (`fetch_archive`).
 
 Reading order

@@ -8,5 +8,5 @@ python_version.py          which Pythons the project allows
 stale_locks.py, stale_uv_lock.py   whether a lock matches what the project asks for
 python_ranking.py          which of the allowed Pythons suits the packages best
 build_failures.py          the cause of a failed build or migration
-dockerfile.py, image_files.py, yaml_documents.py   the formats that only the draft reads
+dockerfile.py, image_files.py, yaml_documents.py   Dockerfiles and YAML, for the draft and its warnings
 """

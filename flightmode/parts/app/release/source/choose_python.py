@@ -2,7 +2,7 @@
 
 The first of these that the project allows is used:
   1. the Python with which another machine has built this release;
-  2. that of the running release;
+  2. that of the running release, where the staging site prefers production's;
   3. the best by the packages' wheels (`WheelSurvey.rank_minors`).
 The choice is stored nowhere but in each release's `.venv`.
 """
