@@ -21,7 +21,8 @@ _ALARM_S: Final = 3600.0
 
 def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
     """Attribute customers' errors to the deploy that they began with, even if rollbacks aren't automatic."""
-    record, entry = facts.evidence.releases, facts.evidence.entry
+    record = facts.evidence.releases
+    entry = facts.evidence.entry
     if record is None or record.watch is None or entry is None or not is_watched(record.watch, facts.wall_s):
         return
     # Imported here, because only a node that has seen a deploy needs it.
