@@ -1,5 +1,8 @@
 """Deploys the application, rolls a release back, and restarts it, all without downtime.
 
+This package has the middle of the way from a commit to a process.  ../release/source/pack.py packs the commit before
+it, and systemd starts the process after it (../machines/provision/units.py).  ../__init__.py follows the whole way.
+
 The flow
   `flightmode deploy` uploads a packed release, and submits an *order*: a signed request in etcd.  A database node
   carries it out, so the deploy ends even if the laptop closes (`orders/`).  If the cluster can't take an order, the
@@ -25,7 +28,7 @@ The flow
   run towards the current release, for machines that have missed it.
 
 When a step fails
-  A step returns None, or a `Problem`.  The first problem of the release turns the run around.  Say that the second
+  A step returns None, or a `Problem`.  The first problem of the release starts its rollback.  Say that the second
   machine fails its health check.  It is still drained, so it is switched back first, and undrained.  Then the first
   machine is drained, switched back and undrained.  A third one is never touched, and the migration is not undone.  The
   command ends with ReleaseUnhealthy.  If the old release fails too, the machines on which the new one works keep it.

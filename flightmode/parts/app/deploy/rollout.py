@@ -142,7 +142,8 @@ class DeployRollout:
             await self._open_builder(release, digest)
         await forget_builds(machines, release, other_builds)
         begun = begin_deploy(record, release, is_rollback=is_rollback)
-        await machines.save_record(begun, begins_change=begun != record and not is_catch_up)
+        is_continued = begun == record
+        await machines.save_record(begun, begins_change=not (is_continued or is_catch_up))
 
     async def _open_builder(self, release: str, digest: str = "") -> ReleaseBuilder:
         """Return the builder.  The first call may have to fetch the archive, and raises DeployUnfinished."""
@@ -296,7 +297,7 @@ class DeployRollout:
         return problem
 
     def _check_assets(self, output: str) -> Problem | None:
-        """Judge the files of the health check's page.  They stop no way back."""
+        """Judge the files of the health check's page.  While the machines go back after a failure, they are ignored."""
         if self._gate is None or self.progress.failure is not None:
             return None
         return self._gate.judge_assets(output)

@@ -15,7 +15,7 @@ What happens to a worker in a deploy
      worker to finish its tasks and exit.  The unit then starts again, with the new release, while the old worker
      finishes beside it.  An old worker that still runs after an hour is killed.
      A worker finishes *in place* instead, inside its unit, if it is a singleton, if it has two scopes already, or if
-     memory is short.  Its successor starts only when it has exited, and the deploy warns of that and goes on.
+     memory is short and no shell wraps it.  Its successor starts only when it has exited, and the deploy warns of that.
   3. `Switch` then removes this machine's pause markers, and runs `machines/health_check.py`.  A worker that keeps
      exiting fails the check, and the deploy switches all machines back.
   4. A rollback, or a deploy that switches back, goes to an older release.  So it pauses each machine but the last

@@ -177,7 +177,7 @@ def _choose_movable(workers: list[RunningWorker]) -> list[RunningWorker]:
         if worker.is_singleton or _count_scopes(worker) >= MOST_SCOPES:
             continue
         used_bytes, free_bytes = measure_memory(_read_property(worker.unit, "ControlGroup"))
-        # A shell exits at once, and systemd would then stop all that is left in the unit.
+        # A worker behind a shell can't finish in place: the shell exits at once, and systemd would stop what is left.
         if promised_bytes + used_bytes <= free_bytes or _SHELL.match(_read_command(worker.pid)):
             movable.append(worker)
             promised_bytes += used_bytes

@@ -42,6 +42,7 @@ _log = structlog.get_logger("steward.dns")
 NAME: Final = "dns"
 DOUBT_S: Final = CHANGE_DEADLINE_S + 40.0
 """How long a call without an answer may still take effect."""
+_EVERY_S: Final = 4.0
 _LASTS_S: Final = 10.0
 """The duty's lease.  It is less than the default `after_s`, because the holder may die together with an entry."""
 _SEND_WITHIN_S: Final = 5.0
@@ -92,11 +93,12 @@ class DnsWriter:
         self._saved_s = -math.inf
 
     def duty(self, urgent: Callable[[float], bool]) -> Duty:
-        return Duty(NAME, DutyPlacement.ANYWHERE, 4.0, self.work, _LASTS_S, urgent=urgent)
+        return Duty(NAME, DutyPlacement.ANYWHERE, _EVERY_S, self.work, _LASTS_S, urgent=urgent)
 
     async def work(self, _: DutyContext) -> None:
         """Read and change records until nothing is left to do."""
         for count in range(_MOST_CALLS):
+            # After a change, a cached snapshot would lack the ledger that was just written.
             snapshot = await (self._shared.read(0.0) if count else self._shared.read())
             stored = snapshot.state.dns
             health = health_by_address(self._site, snapshot.probes)
@@ -278,8 +280,8 @@ class DnsWriter:
         self, stored: StoredRecord[DnsDutyState], ledger: DnsDutyState
     ) -> StoredRecord[DnsDutyState]:
         """Write the ledger.  Raises DutyLost if another node has written it, or StoreError."""
-        signed = self._add_writer_status(ledger, self._clocks.wall_s())
-        saved = await self._shared.records.compare_and_swap(stored, signed)
+        with_status = self._add_writer_status(ledger, self._clocks.wall_s())
+        saved = await self._shared.records.compare_and_swap(stored, with_status)
         if saved is None:
             raise DutyLost("another node has written the DNS ledger")
         self._revision = saved.revision

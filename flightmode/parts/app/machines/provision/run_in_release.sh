@@ -20,6 +20,7 @@ case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
         /bin/sleep 0.5
     done
 ) ;; esac
+## -P resolves the link `current`, so the process stays in its own release when the link changes.
 # Behind the link, a running process never imports the modules of a later release.
 cd -P -- "$1"
 if [ -f "../../images/${PWD##*/}" ]; then
@@ -37,6 +38,7 @@ fi
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
     ulimit -d "$(awk '/^MemTotal:/ { print int($2 * @memory_percent:d@ / 100) }' /proc/meminfo)"
 fi
+## Flightmode's own commands pass the word `own` as $3, or have a path below its release in $2.
 # Flightmode's own scripts and programs stay outside an image, and enter it for the user's command.
 case ${3-$2} in
     own | @own_programs@/*) ;;
