@@ -18,9 +18,14 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from flightmode.daemon.startup.cluster_only_aiohttp import import_aiohttp_without_public_authorities
+from flightmode.daemon.startup.drop_annotations import drop_function_annotations
 from flightmode.daemon.startup.plain_structlog import structlog
 
-# isort: split
+if __name__ == "__main__":
+    drop_function_annotations()
+    import_aiohttp_without_public_authorities()
+
 from flightmode.alerts.rules.expectations import read_expectations
 from flightmode.api.app import list_all_routes, make_app
 from flightmode.api.fetch_missing_proxy_reports import poll_proxy_reports

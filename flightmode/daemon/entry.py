@@ -12,6 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from flightmode.daemon.startup.drop_annotations import drop_function_annotations
+
+if __name__ == "__main__":
+    drop_function_annotations()
+
 from flightmode.agent.clock import SystemClock
 from flightmode.daemon.startup.json_logging import configure_json_logging, log_uncaught_error
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent

@@ -8,16 +8,15 @@ name in `_type`.  A WAL position is written as PostgreSQL prints it.
 
 import json
 import operator
+import sys
 from collections.abc import Callable
 from enum import StrEnum
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 
 from cattrs import BaseConverter, Converter
-from cattrs.strategies import configure_tagged_union
 
 from flightmode.errors import PostgresError, RecordUnreadable
-from flightmode.model.cluster.action import Action
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory
 
@@ -176,6 +175,27 @@ def _make_tuple_hook(kind: Any, converter: BaseConverter) -> Hook:
     return structure
 
 
+def _is_action(kind: Any) -> bool:
+    """Whether it is the union `Action`.  Its module and hooks take megabytes, which most processes can do without."""
+    actions = sys.modules.get("flightmode.model.cluster.action")
+    return actions is not None and kind == actions.Action
+
+
+def _make_action_reader(union: Any, converter: BaseConverter) -> Hook:
+    readers = {kind.__name__: (converter.get_structure_hook(kind), kind) for kind in get_args(union)}
+
+    def structure(data: dict[str, Any], _: object) -> object:
+        read, kind = readers[data[TAG]]
+        return read(data, kind)
+
+    return structure
+
+
+def _make_action_writer(union: Any, converter: BaseConverter) -> Callable[[Any], dict[str, Any]]:
+    writers = {kind: converter.get_unstructure_hook(kind) for kind in get_args(union)}
+    return lambda action: {**writers[type(action)](action), TAG: type(action).__name__}
+
+
 @lru_cache(maxsize=8)
 def _share_history(history: TimelineHistory) -> TimelineHistory:
     """Return one object for equal histories.  An agent holds hundreds of records, and each failover lengthens all."""
@@ -200,7 +220,8 @@ def _build_converter(*, omits_defaults: bool = False) -> BaseConverter:
     converter.register_structure_hook(TimelineHistory, lambda data, kind: _share_history(read_history(data, kind)))
     converter.register_unstructure_hook(Lsn, str)
     converter.register_unstructure_hook(StrEnum, operator.attrgetter("value"))
-    configure_tagged_union(Action, converter, tag_generator=operator.attrgetter("__name__"), tag_name=TAG)
+    converter.register_structure_hook_factory(_is_action)(_make_action_reader)
+    converter.register_unstructure_hook_factory(_is_action)(_make_action_writer)
     return converter
 
 

@@ -8,6 +8,8 @@ import typer
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.cli.platform_check import require_binaries, require_linux
 from flightmode.daemon.fence_launcher import exec_fence
+from flightmode.daemon.startup.cluster_only_aiohttp import import_aiohttp_without_public_authorities
+from flightmode.daemon.startup.drop_annotations import drop_function_annotations
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, load_cluster_dir
 
@@ -24,6 +26,8 @@ def agent(
     PostgreSQL keeps running under the fence when the agent stops, and the next agent takes over.
     """
     require_linux("agent")
+    drop_function_annotations()
+    import_aiohttp_without_public_authorities()
     # Imported here and below, so that each of these verbs loads only its own service.
     from flightmode.daemon.agent import AgentSetup, run_agent
 
@@ -40,6 +44,7 @@ def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
     clients.
     """
     require_linux("steward")
+    drop_function_annotations()
     from flightmode.daemon.steward import run_steward
 
     cluster_dir = load_cluster_dir(config)

@@ -9,6 +9,8 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.platform_check import require_binaries
 from flightmode.config import Config, policy_of
+from flightmode.daemon.startup.cluster_only_aiohttp import import_aiohttp_without_public_authorities
+from flightmode.daemon.startup.drop_annotations import drop_function_annotations
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.model.text.plural import format_count
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, load_cluster_dir
@@ -51,6 +53,8 @@ def proxy(
     if context.invoked_subcommand is not None:
         return
     require_binaries("proxy")
+    drop_function_annotations()
+    import_aiohttp_without_public_authorities()
     # Imported here, so that the other verbs work without the Rust extension.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy

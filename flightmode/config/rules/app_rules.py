@@ -7,8 +7,6 @@ from ipaddress import ip_address
 from pathlib import PurePosixPath
 from typing import Final
 
-from packaging.requirements import InvalidRequirement, Requirement
-
 from flightmode.config.app import Application
 from flightmode.config.problem import ConfigProblem
 from flightmode.config.rules.environment_rules import check_environment
@@ -98,6 +96,11 @@ def _check_packages(app: Application) -> Iterator[ConfigProblem]:
 
 
 def _check_python_packages(app: Application) -> Iterator[ConfigProblem]:
+    if not app.python_packages:
+        return
+    # Imported here, because each service reads the settings, and few have such packages.
+    from packaging.requirements import InvalidRequirement, Requirement
+
     for index, text in enumerate(app.python_packages):
         try:
             Requirement(text)

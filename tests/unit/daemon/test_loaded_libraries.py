@@ -6,6 +6,7 @@ import sys
 import pytest
 
 LARGE = {"aiohttp", "asyncio", "cattrs", "cryptography", "prometheus_client", "psycopg", "pydantic", "typer"}
+ACTIONS = "flightmode.model.cluster.action"
 NEEDED = {
     "cache_evictor": set(),
     "staging_cache": set(),
@@ -29,3 +30,12 @@ def test_the_log_does_not_load_the_terminal_library(module: str) -> None:
     program = f"import sys, flightmode.{module}; print(*sys.modules); import rich.console"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert {"structlog", "rich"} & set(loaded) == {"structlog"}
+
+
+@pytest.mark.parametrize(
+    ("module", "unused"),
+    [("daemon.entry", ACTIONS), ("daemon.jobs", ACTIONS), ("config", "packaging.requirements")],
+)
+def test_a_module_does_not_load_what_its_processes_seldom_use(module: str, unused: str) -> None:
+    program = f"import sys, flightmode.{module}; print(*sys.modules); import {unused}"
+    assert unused not in subprocess.check_output([sys.executable, "-c", program], text=True).split()
