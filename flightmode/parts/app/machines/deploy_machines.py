@@ -152,9 +152,10 @@ class DeployMachines:
             await asyncio.sleep(_POLL_S)
         if result.status == lock_scripts.BUSY:
             raise DeployBusy(
-                f"{result.out.strip()} is deploying to {name} now, so nothing was changed.\n"
+                f"{result.out.strip()} is deploying to {name} now.\n"
                 "Wait until that has ended. If that computer has lost its network, "
-                f"this takes {lock_scripts.LEASE_S} s."
+                f"this takes {lock_scripts.LEASE_S} s.",
+                changed_nothing=True,
             )
         if result.status != 0:
             raise DeployUnfinished(f"{name} can't be locked:\n{failure_output(result)}")

@@ -84,7 +84,7 @@ async def open_links(
 
 def _build_left_out_error(name: str, failure: HostUnreachable) -> MachineLeftOut:
     remedy = f"Start that machine, or repeat the command with `{sh(t'--without {name}')}`."
-    return MachineLeftOut(f"{failure.message}.\nNothing was changed. {remedy}", hint=failure.hint_text)
+    return MachineLeftOut(f"{failure.message}.\n{remedy}", hint=failure.hint_text, changed_nothing=True)
 
 
 async def run_on_each[T](names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:

@@ -142,8 +142,9 @@ async def test_a_rollback_that_no_machine_has_recorded_is_no_success(monkeypatch
 
 async def test_a_machine_that_was_down_stays_drained_until_it_has_caught_up(site: Site) -> None:
     site.hosts["fra"].is_off = True
-    with pytest.raises(errors.MachineLeftOut, match="--without fra"):
+    with pytest.raises(errors.MachineLeftOut, match="--without fra") as refusal:
         await site.deploy("b")
+    assert refusal.value.changed_nothing
     assert site.story == ""
     with pytest.raises(errors.MachineLeftOut, match="fra did not get it"):
         await site.deploy("b", "fra")
@@ -186,8 +187,9 @@ async def test_a_restart_that_breaks_the_application_leaves_it_drained(site: Sit
 
 async def test_a_second_deploy_and_an_unprovisioned_machine_are_refused(site: Site) -> None:
     site.hosts["fra"].is_locked = True
-    with pytest.raises(errors.DeployBusy, match="jo@laptop is deploying"):
+    with pytest.raises(errors.DeployBusy, match="jo@laptop is deploying") as refusal:
         await site.deploy("b")
+    assert refusal.value.changed_nothing
     site.hosts["fra"].is_locked = site.hosts["fra"].is_set_up = False
     with pytest.raises(errors.RequestWrong, match="fra is not set up"):
         await site.deploy("b")
