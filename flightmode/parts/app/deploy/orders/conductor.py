@@ -16,6 +16,7 @@ from flightmode.config.release_settings import apply_release_settings
 from flightmode.errors import (
     ChunksMissing,
     DeployUnfinished,
+    FlightmodeError,
     HostUnreachable,
     MachineLeftOut,
     NoEarlierRelease,
@@ -72,12 +73,22 @@ class Conductor:
         Raises the same errors as a deploy or a rollback over SSH.
         """
         try:
-            return await self._attempt(is_repeated=self.session.order.starts > 1)
+            if self.session.order.starts > 1:
+                return await self._attempt_again()
+            return await self._attempt(is_repeated=False)
         except DeployUnfinished as failure:
             if not isinstance(failure.__cause__, HostUnreachable):
                 raise
             self.session.report(Caution(failure.__cause__.message))
+            return await self._attempt_again()
+
+    async def _attempt_again(self) -> DeployResult:
+        try:
             return await self._attempt(is_repeated=True)
+        except FlightmodeError as failure:
+            # An earlier attempt may have changed the machines.
+            failure.changed_nothing = False
+            raise
 
     async def _attempt(self, *, is_repeated: bool) -> DeployResult:
         """Connect to the runners, lock the machines, and make the change."""

@@ -101,7 +101,11 @@ class OrderSession:
         except StoreError, NodeUnreachable:
             raise
         except FlightmodeError as failure:
-            error = OrderError(failure.code, _shorten(failure.message), failure.hint_text)
+            message = _shorten(failure.message)
+            if failure.changed_nothing:
+                # The record has no key for that flag.  Summaries quote only the first line.
+                message += "\nThe order was refused before it changed any machine."
+            error = OrderError(failure.code, message, failure.hint_text)
             return OrderOutcome(self.order, time.time(), error=error, seen=self.seen)
         return OrderOutcome(self.order, time.time(), result=result, seen=self.seen)
 

@@ -17,6 +17,7 @@ import pytest
 from flightmode.config.release_settings import apply_release_settings
 from flightmode.errors import (
     BuildFailed,
+    DeployBusy,
     DeployUnfinished,
     MachineLeftOut,
     NoEarlierRelease,
@@ -181,6 +182,25 @@ async def test_a_stale_rollback_changes_nothing(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     assert (await cluster.order(OrderKind.ROLLBACK, "a")).error.code == NoEarlierRelease.code
     assert cluster.story == ""
+
+
+async def test_a_refused_order_says_that_no_machine_was_changed(cluster: Cluster) -> None:
+    cluster.hosts["fra"].is_off = True
+    error = (await cluster.order(OrderKind.DEPLOY, "c")).error
+    assert (error.code, cluster.story) == (MachineLeftOut.code, "")
+    assert error.message.endswith("`--without fra`.\nThe order was refused before it changed any machine.")
+
+
+async def test_a_refusal_in_a_second_attempt_denies_no_change(cluster: Cluster) -> None:
+    def lose_machine_and_lock(happened: str) -> None:
+        if happened == "c ams":
+            cluster.hosts["fra"].is_off = True
+            cluster.hosts["ams"].is_locked = True
+
+    cluster.after_event = lose_machine_and_lock
+    error = (await cluster.order(OrderKind.DEPLOY, "c")).error
+    assert error.code == DeployBusy.code
+    assert "changed" not in error.message
 
 
 async def test_the_cluster_accepts_a_rollback_over_ssh(cluster: Cluster) -> None:
