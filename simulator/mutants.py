@@ -94,7 +94,7 @@ BY_KEPT: Mapping[str, str] = {
 
 ALL = (*MUTANTS, *FAST, *GIVEN, *RETURN, *PEOPLE, *GUARDS, *CALM, *MAJORITY, *UNHEARD, *NUMBERS, *START, *WITNESS)
 
-_CHECK = ("decide/__init__.py", "    check_invariants(view, decision)\n", "")
+_CHECK = ("decide/next_decision.py", "    check_invariants(view, decision)\n", "")
 
 
 def main(names: str = "", *, known: bool = False) -> int:

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from flightmode.agent.journal_deduplication import HistoryDeduplicator
 from flightmode.agent.journal_file import JournalRecord
-from flightmode.decide import decide
 from flightmode.errors import RecordUnreadable
 from flightmode.model.cluster.action import Action, FencePostgres, FinishRequest, Publish, SwapState
 from flightmode.model.cluster.decision import Decision
@@ -123,5 +122,8 @@ def _parse_json_line(line: bytes) -> object:
 
 def replay_journal(path: Path) -> Iterator[ReplayedDecision]:
     """Yield each record of the journal with the decision that the current code makes."""
+    # Imported here, because the API only reads the records.
+    from flightmode.decide.next_decision import decide
+
     for number, record in read_journal_records(path):
         yield ReplayedDecision(number, record, decide(record.view))

@@ -17,11 +17,11 @@ from flightmode.agent.observe import NodeIdentity, NodeObserver
 from flightmode.agent.peer_lease_promises import LeaseBook
 from flightmode.agent.primary_probe import PrimaryProber
 from flightmode.agent.wakeup import Wakeup
-from flightmode.decide import decide
 from flightmode.decide.builders import SOON_S
 from flightmode.decide.duplicate_node_name import find_duplicate_machine
 from flightmode.decide.election import is_completion_unwanted
 from flightmode.decide.member_record import differs_materially
+from flightmode.decide.next_decision import decide
 from flightmode.decide.sync_set import needs_disk_probe
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.errors import FenceError, RuleBroken, StoreError

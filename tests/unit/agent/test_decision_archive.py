@@ -9,7 +9,7 @@ from flightmode.agent import decision_archive, journal
 from flightmode.agent.decision_archive import ChangeSelector, DecisionArchive, list_archive_files
 from flightmode.agent.journal_file import JournalRecord
 from flightmode.agent.journal_replay import read_journal_records
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import Promote
 from flightmode.operations.decision_history import find_replay_differences, read_local_decisions
 from tests.unit.views import STATE, store, view

@@ -9,7 +9,7 @@ import pytest
 from flightmode.agent.journal import FileJournal
 from flightmode.agent.journal_file import JournalRecord
 from flightmode.agent.journal_replay import read_journal_records
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.wal.lsn import Lsn
 from flightmode.model.wal.timeline import TimelineHistory, TimelineSwitch
 from flightmode.store import codec

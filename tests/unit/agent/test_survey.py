@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.agent import failover_readiness_survey
 from flightmode.agent.clock import SystemClock
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.errors import FileMissing
 from flightmode.health.facts import HealthFacts
 from flightmode.health.standby_checks import check_proxies_reach_standby, check_settings_match

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from flightmode.api.state.agent_snapshot import AgentSnapshot, encode_frame, read_frame
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from tests.unit.decide.views import leader
 
 

@@ -17,7 +17,7 @@ from flightmode.api.state.agent_snapshot import AgentSnapshot, AgentStateMirror
 from flightmode.api.state.agent_state_interface import summarize_decision
 from flightmode.daemon import archived_decisions
 from flightmode.daemon.archived_decisions import ArchivedDecisions
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.errors import AgentUnavailable
 from flightmode.model.cluster.action import Promote
 from tests.unit.views import view

@@ -15,8 +15,8 @@ import pytest
 from flightmode.agent.journal_file import JournalRecord
 from flightmode.agent.journal_replay import ReplayedDecision
 from flightmode.cli.output import render_decision
-from flightmode.decide import decide
 from flightmode.decide.describe_actions import PUBLISHED
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import Admit, FencePostgres, Publish
 from flightmode.model.cluster.view import JobKind, RunningAgentJob
 from flightmode.model.postgres.postgres_state import PostgresRunState

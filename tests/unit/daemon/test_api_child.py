@@ -7,7 +7,7 @@ from pathlib import Path
 from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent_snapshot import AgentSnapshot
 from flightmode.daemon.agent_process.api_supervisor import ForwardingJournal
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.view import View
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from tests.unit.views import view

@@ -7,6 +7,7 @@ import pytest
 
 LARGE = {"aiohttp", "asyncio", "cattrs", "cryptography", "prometheus_client", "psycopg", "pydantic", "typer"}
 ACTIONS = "flightmode.model.cluster.action"
+LEADER_RULES = "flightmode.decide.leader"
 NEEDED = {
     "cache_evictor": set(),
     "staging_cache": set(),
@@ -34,8 +35,16 @@ def test_the_log_does_not_load_the_terminal_library(module: str) -> None:
 
 @pytest.mark.parametrize(
     ("module", "unused"),
-    [("daemon.entry", ACTIONS), ("daemon.jobs", ACTIONS), ("config", "packaging.requirements")],
+    [
+        ("daemon.entry", ACTIONS),
+        ("daemon.jobs", ACTIONS),
+        ("config", "packaging.requirements"),
+        ("daemon.api", LEADER_RULES),
+        ("daemon.proxy", LEADER_RULES),
+        ("daemon.duties.database_duties", LEADER_RULES),
+    ],
 )
+@pytest.mark.slow_but_first
 def test_a_module_does_not_load_what_its_processes_seldom_use(module: str, unused: str) -> None:
     program = f"import sys, flightmode.{module}; print(*sys.modules); import {unused}"
     assert unused not in subprocess.check_output([sys.executable, "-c", program], text=True).split()

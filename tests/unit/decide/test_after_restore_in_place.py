@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
 from flightmode.model.postgres.postgres_state import PostgresRunState
 from flightmode.model.wal.lsn import Lsn

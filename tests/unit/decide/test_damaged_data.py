@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
 from flightmode.decide.damaged_data import is_failure_caused_by_data, is_login_refused_for_damage
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import Clone
 from flightmode.model.cluster.cluster_state import ClusterPause
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.agent.journal_replay import _strip_messages
 from flightmode.api.state.health_findings import findings_at
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import SwapState
 from flightmode.model.cluster.cluster_state import Handover
 from flightmode.model.cluster.failover_readiness_results import ReadinessSurvey

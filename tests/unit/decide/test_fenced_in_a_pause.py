@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.model.cluster.action import StartPostgres
 from flightmode.model.cluster.cluster_state import ClusterPause, Handover

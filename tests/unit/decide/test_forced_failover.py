@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.cluster_state import ClusterPause, RequestKind
 from flightmode.model.cluster.view import JobKind, LastRenewal, RunningAgentJob
 from flightmode.model.postgres.postgres_state import PostgresRunState, PostgresView

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
 from flightmode.decide.detect_leader_host_loss import required_silence_s, term_if_leader_lost
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import Publish, SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode
 from flightmode.model.cluster.decision import Decision

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, Handover
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View

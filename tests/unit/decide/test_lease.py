@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
 from flightmode.decide.lease import may_give_promise, nodes_to_ask_for_promise, promise_deadline_s
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import ExtendFence
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode, Handover, RequestKind
 from flightmode.model.cluster.lease import PeerLease

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import SwapState
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.cluster.decision_memory import DecisionMemory

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
 from flightmode.decide.invariants import check_invariants
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import ExtendFence, LiftFence, Promote, Publish, SetSyncNames, SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover, RequestKind
 from flightmode.model.cluster.decision import Decision

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import Publish
 from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import JobKind, JobResult

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import LiftFence, StartPostgres, SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState, CommitMode, RequestKind
 from flightmode.model.cluster.view import LastRenewal, View

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.loop import next_memory
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import ExtendFence, SetSyncNames, SwapState
 from flightmode.model.cluster.cluster_state import CommitMode
 from flightmode.model.cluster.decision_memory import DecisionMemory

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.decide.refused_logins import list_logins_to_compare, may_be_own_fault
 from flightmode.model.cluster.cluster_state import ClusterPause, ClusterState
 from flightmode.model.cluster.view import View

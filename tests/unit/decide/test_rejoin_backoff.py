@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.cluster_state import RequestKind
 from flightmode.model.cluster.view import JobKind, JobResult, View
 from flightmode.model.postgres.postgres_state import PostgresView

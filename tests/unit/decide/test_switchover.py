@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import FinishRequest, Publish, Sending, StopPostgres, SwapState
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, RequestKind
 from flightmode.model.cluster.decision_memory import CatchUpSpeed

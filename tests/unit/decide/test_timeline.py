@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode.backups.rules.lineage import keeps_commits
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.decide.next_timeline import next_timeline
 from flightmode.model.cluster.action import Promote, SwapState
 from flightmode.model.cluster.cluster_state import ClusterState, RequestKind

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.agent.action_executor import ActionOutcome
 from flightmode.agent.loop import next_memory
-from flightmode.decide import decide
 from flightmode.decide.invariants import check_invariants
 from flightmode.decide.member_record import add_witness_wal
+from flightmode.decide.next_decision import decide
 from flightmode.decide.update_memory import refresh_memory
 from flightmode.decide.witness_wait import add_witness_step
 from flightmode.model.cluster.action import Action, FencePostgres, KillRemnants, StopWaitingForWitness, WaitForWitness

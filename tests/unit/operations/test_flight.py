@@ -9,7 +9,7 @@ import pytest
 from flightmode.alerts.rules.signals import STOPPED
 from flightmode.api.routes.alerts import FlyBody, end_flight, start_flight
 from flightmode.cli.commands import flight
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.health.finding_codes import Alone, NobodyServes
 from flightmode.model.cluster.action import SwapState
 from flightmode.model.cluster.term_cause import TermCause, TermKind

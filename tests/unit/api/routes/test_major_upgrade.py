@@ -8,7 +8,7 @@ from rich.console import Console
 from flightmode.alerts.rules.signals import signals_from_status
 from flightmode.api.routes.build_status_response import build_cluster_status, encode_status, redact_status
 from flightmode.cli.output import render_status
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.health.major_upgrade_status import hide_upgrade_findings
 from flightmode.model.cluster.action import FinishRequest, SwapState
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind

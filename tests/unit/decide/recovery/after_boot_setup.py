@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import (
     FinishRequest,
     SwapState,

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from flightmode.agent.list_copies import list_copies
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.decide.recovery.plan_completion import plan_completion
 from flightmode.errors.base import LossPreview
 from flightmode.model.backups.witness_wal import StandbyWal

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.agent import list_copies
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.errors import DataUnreadable
 from flightmode.errors.base import LossPreview
 from flightmode.model.cluster.action import FinishRequest, Publish

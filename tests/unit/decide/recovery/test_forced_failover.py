@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
 from flightmode.decide.election import is_completion_unwanted
+from flightmode.decide.next_decision import decide
 from flightmode.errors.base import ErrorCase, LossPreview
 from flightmode.model.cluster.action import CompleteStandby, ExtendRequest, FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterPause, StandbyCompletion

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide import decide
+from flightmode.decide.next_decision import decide
 from flightmode.model.cluster.action import ExtendRequest, FinishRequest
 from flightmode.model.cluster.cluster_state import ClusterRequest, RequestKind
 from flightmode.model.cluster.view import JobKind, RunningAgentJob, View
