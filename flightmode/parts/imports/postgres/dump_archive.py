@@ -14,7 +14,6 @@ from flightmode.parts.imports.postgres.lift_restore_sessions import LIFT_OWN_LIM
 from flightmode.parts.imports.postgres.search_path_dependents import LoadOrder
 from flightmode.parts.imports.postgres.search_path_parsing import join_path, list_ddl_schemas
 from flightmode.parts.imports.postgres.source_address_and_provider import ImportSource
-from flightmode.postgres.sql.templates import quote_qualified_name
 
 _SHOWN: Final = 1500
 _SKIPPED: Final = re.compile(
@@ -49,15 +48,20 @@ class RestoreStages:
     row_security: Sequence[str]
 
 
+def _quote_dump_pattern(*names: str) -> str:
+    """Quote a name, so that pg_dump does not read it as a pattern."""
+    return ".".join('"' + name.replace('"', '""') + '"' for name in names)
+
+
 def dump_arguments(source: ImportSource, theirs: SourceFacts, snapshot: str, jobs: int) -> list[str]:
-    """Return the arguments of pg_dump, except for where it writes.  Quotes keep a name from being a pattern."""
+    """Return the arguments of pg_dump, except for where it writes."""
     unwanted = (table for each in theirs.excluded_extensions for table in each.tables)
     return [
         *("--format=directory", "--compress=1", "--no-sync", "--no-password", f"--jobs={jobs}"),
         *(*_UNWANTED, f"--encoding={theirs.encoding}"),
         *("--lock-wait-timeout=60s", f"--snapshot={snapshot}", f"--dbname={source.conninfo_without_password}"),
-        *(f"--exclude-schema={quote_qualified_name(each)}" for each in theirs.excluded_schemas),
-        *(f"--exclude-table={quote_qualified_name(*each)}" for each in (*unwanted, *theirs.foreign_tables)),
+        *(f"--exclude-schema={_quote_dump_pattern(each)}" for each in theirs.excluded_schemas),
+        *(f"--exclude-table={_quote_dump_pattern(*each)}" for each in (*unwanted, *theirs.foreign_tables)),
     ]
 
 
@@ -121,7 +125,7 @@ async def hash_schema(
         *("--no-password", "--lock-wait-timeout=60s", f"--dbname={source.conninfo_without_password}"),
         # This converts nothing, whatever `client_encoding` the source has stored.
         "--encoding=SQL_ASCII",
-        *(f"--exclude-schema={quote_qualified_name(each)}" for each in excluded),
+        *(f"--exclude-schema={_quote_dump_pattern(each)}" for each in excluded),
         *([f"--snapshot={snapshot}"] if snapshot else []),
     ]
     pieces = list[bytes]()
