@@ -43,7 +43,7 @@ and its password through two different channels.
   3. Look at the colour of the first line.
      Green:  customers are served, and no alert is open.
      Yellow: something is unknown or needs attention. Read on, tell the owner.
-     Red:    requests fail or hang, an alarm is open, or the page gets no answer.
+     Red:    requests fail or hang, an alarm is open, or the page is offline.
   4. If your phone rang, press "I'm on it", so that nobody else is called.
   5. Read "What is wrong". Follow it, or call somebody who can.
      If the page offers "Give first aid", try that first.

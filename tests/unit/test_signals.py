@@ -42,13 +42,16 @@ def test_children_get_default_signals_and_their_status_is_seen(start: str, ignor
 
 
 def test_every_entry_point_begins_with_the_reset() -> None:
-    """A script that is sent to a host can't import it, and gets its settings from sshd."""
+    """A script that is sent to a host can't import it, and gets its settings from sshd.
+
+    The last such block runs the program.  An earlier one only prepares its imports.
+    """
     entry = re.compile(r'^if __name__ == "__main__":\n    (.*)', re.MULTILINE)
     lacking = [
         str(path.relative_to(ROOT))
         for path in (ROOT / "flightmode").rglob("*.py")
-        if (first := entry.search(text := path.read_text()))
-        and first[1] != "reset_signals()"
+        if (first_lines := entry.findall(text := path.read_text()))
+        and first_lines[-1] != "reset_signals()"
         and "\nfrom flightmode" in text
     ]
     # Its `run` is also the console script, so the reset is in there.
