@@ -12,7 +12,7 @@ from flightmode.provision.step import AppWork, HostPlan
 
 
 async def _prepare_update(cluster_dir: ClusterDir, plans: Sequence[HostPlan]) -> None:
-    if any(each.app is AppWork.RESTART for each in plans):
+    if any(plan.app is AppWork.RESTART for plan in plans):
         # The drain reports an operator's certificate that can't be used.
         with suppress(FlightmodeError):
             async with connect_to_nodes(cluster_dir) as cluster:
