@@ -113,7 +113,7 @@ async def run_controller(directory: Path, program: str = PROGRAM) -> None:
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(log_uncaught_error)
     running = asyncio.create_task(controller.run())
-    beside = [start_reported_task(access_log.run()), start_reported_task(controller.heavy_limit.run())]
+    beside = [start_reported_task(access_log.run())]
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, running.cancel)
     with feed_watchdog(), suppress(asyncio.CancelledError):

@@ -5,8 +5,6 @@ from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address, ip_network
 from typing import Final, Protocol
 
-from flightmode.config.derived.app_threads import count_app_threads
-from flightmode.config.proxy import ProxyPool
 from flightmode.config.schema import Config
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.web import cloudflare
@@ -59,10 +57,9 @@ def site_of(config: Config) -> EntrySite | None:
         has_access_log=entry.access_log,
         staging_domain=staging,
         connections_per_client=entry.connections_per_client,
+        has_scheduler=entry.overload_protection,
+        app_threads=entry.app_threads or 0,
     )
-    if entry.overload_protection and (threads := count_app_threads(config)):
-        own_pool = config.proxy.databases.get(config.app.database, ProxyPool())
-        site = replace(site, app_threads=threads, pool_size=own_pool.pool_size or config.proxy.pool_size)
     return apply_app_pages(site, config, config.app)
 
 

@@ -123,10 +123,10 @@ class EntrySite:
     has_access_log: bool = True
     connections_per_client: int = 2000
     """For one client address at one entry; 0: no cap."""
+    has_scheduler: bool = False
+    """Whether requests pass the scheduler, which protects the application from overload."""
     app_threads: int = 0
-    """How many requests one machine's application runs at once; 0: the entry does not protect it from overload."""
-    pool_size: int = 20
-    """With `app_threads`: the size of the application's pool in one machine's proxy."""
+    """The most requests that the scheduler lets one machine's application run at once; 0: no bound."""
 
     @property
     def host(self) -> str:

@@ -20,7 +20,6 @@ from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import HaproxyPlan, HaproxyWorkers
 from flightmode.model.web.page_answers import EntryAnswers
 from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
-from flightmode.parts.entry.haproxy.lanes_keeper import HeavyLimitKeeper
 from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
 from flightmode.parts.entry.haproxy.nginx_watch import NginxWatch
 from flightmode.parts.entry.haproxy.planner import SITE, HaproxyPlanner
@@ -28,7 +27,12 @@ from flightmode.parts.entry.haproxy.report_sender import EntryReportSender
 from flightmode.parts.entry.haproxy.rules import stats
 from flightmode.parts.entry.haproxy.rules.answer_counts import ANSWERS_TABLE, AnswerTable, parse_answer_table
 from flightmode.parts.entry.haproxy.rules.answer_history import AnswerHistory
-from flightmode.parts.entry.haproxy.rules.config import CUSTOMERS, map_servers_to_machines, plan_marker_backend
+from flightmode.parts.entry.haproxy.rules.config import (
+    CUSTOMERS,
+    WRITING_CUSTOMERS,
+    map_servers_to_machines,
+    plan_marker_backend,
+)
 from flightmode.parts.entry.haproxy.rules.nginx_routes import BODIES
 from flightmode.parts.entry.haproxy.rules.orders import (
     OrdersRevision,
@@ -69,7 +73,6 @@ class EntryController:
         self._now_s = now_s
         self._planner = HaproxyPlanner(directory, state, now_s, wall_s)
         self._master = HaproxyMaster(Path(settings.run_dir))
-        self.heavy_limit = HeavyLimitKeeper(self._master, lambda: self._settings.site)
         self._nginx = NginxWatch(now_s)
         self._nodes = EntryReportSender(directory / "tls", self.accept_orders)
         self._woken = asyncio.Event()
@@ -225,7 +228,7 @@ class EntryController:
             is_running=True,
             in_maintenance=stats.is_in_maintenance(workers.current),
             apps=stats.read_app_states(self._settings, workers, self._last.apps),
-            under_way=stats.count_active_requests(workers, CUSTOMERS, BODIES),
+            under_way=stats.count_active_requests(workers, CUSTOMERS, WRITING_CUSTOMERS, BODIES),
             window_s=counts.window_s,
             requests=sum(interval.requests for interval in counts.intervals),
             failed=sum(interval.failed for interval in counts.intervals),

@@ -1,7 +1,7 @@
 """Renders the rules that count each application's answers by page and client, and reads their table.
 
-Only the router knows the machine, but its three counters belong to the lanes.  So it names the machine in a
-header, and the frontend `https` counts.  That also counts a request once, at the entry that the customer has reached.
+Only the router knows the machine.  It names the machine in a header, and the frontend `https` counts.  So a request
+counts once, at the entry that the customer has reached.
 """
 
 import re
@@ -11,7 +11,6 @@ from typing import Final
 from zlib import crc32
 
 from flightmode.model.web.page_answers import CLIENT_GROUPS
-from flightmode.parts.entry.haproxy.rules.lanes import PAGE_KEY
 
 ANSWERS_TABLE: Final = "answers"
 ANSWERS_SECTION: Final = f"""backend {ANSWERS_TABLE}
@@ -21,7 +20,9 @@ ANSWERS_SECTION: Final = f"""backend {ANSWERS_TABLE}
 SERVER_HEADER: Final = "X-Flightmode-Server"
 UNANSWERED_HEADER: Final = "X-Flightmode-Unanswered"
 """Tells an entry's 502 or 503 from one that the application has sent."""
-COUNT_RULES: Final = f"""http-request set-var(txn.page) "{PAGE_KEY}"
+_PAGE_KEY: Final = "path,regsub('[^/]*[0-9][^/]*',0,g),xxh32"
+"""A part of the path that has a digit is taken for an ID, so all orders are one page, as in the access log."""
+COUNT_RULES: Final = f"""http-request set-var(txn.page) "{_PAGE_KEY}"
     http-request set-var-fmt(txn.asked) \
 %[method,bytes(0,8)]:%[var(txn.page)]/%[var(txn.client),ipmask(32,64),xxh32,mod({CLIENT_GROUPS})]
     http-response track-sc2 res.hdr({SERVER_HEADER}),concat(/,txn.asked) table {ANSWERS_TABLE} \

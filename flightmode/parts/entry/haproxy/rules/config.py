@@ -33,7 +33,7 @@ from flightmode.model.web.entry import (
 )
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyPlan
-from flightmode.parts.entry.haproxy.rules import lanes, probe_answers
+from flightmode.parts.entry.haproxy.rules import probe_answers, scheduler_routes
 from flightmode.parts.entry.haproxy.rules.access_log import render_access_log
 from flightmode.parts.entry.haproxy.rules.answer_counts import (
     ANSWERS_SECTION,
@@ -67,12 +67,16 @@ from flightmode.parts.entry.haproxy.rules.staging import (
 )
 
 CUSTOMERS: Final = "customers"
+WRITING_CUSTOMERS: Final = "writing-customers"
+"""For the methods that may change something.  Such a request runs even if its client leaves at once."""
 MAINTENANCE: Final = "maintenance"
 APPS: Final = "apps"
 LOCAL: Final = "local/app"
 """This machine's application, as the other entries use it."""
 LAST_RESORT: Final = f"{APPS}/last-resort"
 """This machine's application, while it is too busy for a health check and no other is up."""
+SCHEDULER_SERVERS: Final = (f"{APPS}/{scheduler_routes.SERVER}", f"local/{scheduler_routes.SERVER}")
+"""This machine's application through its scheduler: for this entry, and for the others."""
 MAINTENANCE_SWITCH: Final = "switches/maintenance"
 
 _LEAST_BUFFER_BYTES: Final = 32768
@@ -132,7 +136,7 @@ def server_name(machine: str) -> str:
 def map_servers_to_machines(settings: EntrySettings) -> dict[str, str]:
     """Return the machine of each server that leads to an application, by the server's name without its backend."""
     machines = {server_name(machine.name): machine.name for machine in settings.site.machines}
-    machines[LAST_RESORT] = settings.machine
+    machines |= dict.fromkeys((LAST_RESORT, *SCHEDULER_SERVERS), settings.machine)
     return {server.partition("/")[2]: machine for server, machine in machines.items()}
 
 
@@ -141,8 +145,6 @@ def server_weights(settings: EntrySettings, requests: EntryRequests) -> dict[str
     drained = {drain.machine for drain in requests.drains}
     machines = {server_name(machine.name): machine.name for machine in settings.site.machines}
     machines[LAST_RESORT] = settings.machine
-    for machine in settings.site.machines:
-        machines |= dict.fromkeys(lanes.lane_server_names(settings.site, machine.name), machine.name)
     return {server: int(machine not in drained) for server, machine in machines.items()}
 
 
@@ -188,7 +190,7 @@ def _render_sections(plan: HaproxyPlan, switches: EntryRequests) -> str:
             ANSWERS_SECTION,
             _render_router_backends(plan, switches),
             _render_app_backends(plan, switches),
-            _render_lanes(plan, switches),
+            scheduler_routes.render_scheduler_sections(settings, APPS, "local"),
             _render_peer_frontend(plan),
             _render_staging(plan),
             render_nginx_sections(settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE, STAGING_THERE),
@@ -304,6 +306,7 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     use_backend probes if METH_GET health{only_probes}
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
+    use_backend {WRITING_CUSTOMERS} unless {{ method GET HEAD OPTIONS }}
     default_backend {CUSTOMERS}
 """
 
@@ -386,6 +389,11 @@ def _render_router_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     return f"""backend {CUSTOMERS}
     {route}
     {COUNT_RULES}
+    {"option" if settings.site.has_scheduler else "no option"} abortonclose
+
+backend {WRITING_CUSTOMERS}
+    {route}
+    {COUNT_RULES}
 
 # The same way, but these requests are not counted.
 backend probes
@@ -406,9 +414,7 @@ frontend router
     acl own_drained srv_uweight({server_name(settings.machine)}) eq 0
     {render_file_acls(settings)}
     {render_server_naming("METH_GET static")}
-    {lanes.render_lane_choice(settings.site, settings.machine, "METH_GET static")}
     {render_files_route(" own_up !own_drained")}
-    {lanes.render_lane_routes(settings.site)}
     default_backend {APPS}
 """
 
@@ -460,37 +466,16 @@ def _render_app_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
         )
     )
     check_end = probe_answers.render_shared_check_end(settings.site, _app_servers(settings))
+    others = [server_name(machine.name) for machine in _other_machines(settings)]
+    choice = scheduler_routes.render_own_machine_choice(server_name(settings.machine), LOCAL, others)
     return f"""backend {APPS}
     balance roundrobin
     {_TO_APPS}
     timeout check 5s
     {_render_health_check(settings, _WORKS)}{check_end}
     {lines}
+    {scheduler_routes.render_scheduler_route(settings, APPS, app, choice)}
 """
-
-
-def _render_lanes(plan: HaproxyPlan, switches: EntryRequests) -> str:
-    """Each lane has checks of its own, because a failed connection can't mark a tracking server down.
-
-    They are patient, so that a busy application keeps its share of the requests.
-    """
-    settings = plan.setup.settings
-    weights = server_weights(settings, switches)
-    app = _format_host_port(settings.app_host, settings.site.port)
-    servers = {settings.machine: f"{app} weight {weights[LAST_RESORT]} {_CHECKED} inter 10s pool-max-conn 0"}
-    for machine in _other_machines(settings):
-        weight = weights[server_name(machine.name)]
-        servers[machine.name] = (
-            f"{_format_host_port(machine.host, settings.site.peer_port)} weight {weight} {_CHECKED} inter 10s"
-            f" init-addr libc,none tcp-ut 8s ssl-max-ver TLSv1.2 {_render_peer_tls_options(plan, machine.name)}"
-        )
-    rules = f"""{_TO_APPS}
-    http-request del-header {RETURN_HEADER}
-    timeout check {round(settings.site.timeout_s * 1000)}ms
-    {_render_health_check(settings, _RUNS)}"""
-    return lanes.render_lane_sections(
-        settings.site, rules, servers, (server_name(settings.machine), LAST_RESORT, LOCAL)
-    )
 
 
 def _render_peer_tls_options(plan: HaproxyPlan, machine: str) -> str:
@@ -539,6 +524,7 @@ def _render_peer_frontend(plan: HaproxyPlan) -> str:
     )
     app = _format_host_port(settings.app_host, site.port)
     is_up = f"listed check !staging {{ srv_is_up({LOCAL}) }}"
+    choice = f"http-request set-var(txn.elsewhere) bool(1) unless {{ srv_is_up({LOCAL}) }}"
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
     {_render_binds(plan, site.peer_port, tls)}
@@ -553,11 +539,9 @@ frontend peers
     http-request deny deny_status 403 unless listed
     # What comes back from nginx must not go to another entry again.
     http-request set-header {RETURN_HEADER} local unless staging
-    {lanes.render_guest_lane_choice(site)}
     use_backend {STAGING_HERE} if staging
     {render_file_acls(settings)}
     {render_files_route()}
-    {lanes.render_lane_routes(site)}
     default_backend local
 
 # This check is patient.  During a failover all workers may wait for the database, and
@@ -566,5 +550,9 @@ backend local
     http-request del-header {RETURN_HEADER}
     timeout check {round(site.timeout_s * 1000)}ms
     {_render_health_check(settings, _RUNS)}{probe_answers.render_own_check_end(site)}
+    # Only a failed connection to the scheduler has another server to go to.
+    retries {int(site.has_scheduler)}
+    option redispatch 1
     server app {app} {_CHECKED} inter 5s pool-max-conn 0
+    {scheduler_routes.render_scheduler_route(settings, "local", app, choice)}
 """

@@ -12,7 +12,6 @@ from typing import Final
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.nginx_paths import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
 from flightmode.parts.entry.haproxy.rules.answer_counts import COUNT_RULES, render_server_naming
-from flightmode.parts.entry.haproxy.rules.lanes import render_lane_choice, render_lane_routes
 from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
 
 BODIES: Final = "bodies"
@@ -89,10 +88,8 @@ backend {BODIES}
 frontend from-nginx
     bind {quote_socket(settings, RETURN_SOCKET)} mode 600
     {render_server_naming(has_backend)}
-    {render_lane_choice(settings.site, settings.machine, has_backend)}
     http-request set-var(txn.return) req.hdr({RETURN_HEADER})
     http-request del-header {RETURN_HEADER}
     {returns}
-    {render_lane_routes(settings.site)}
     default_backend {default}
 """

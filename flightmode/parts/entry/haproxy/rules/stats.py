@@ -1,7 +1,7 @@
 """Reads an entry's state from the statistics of its HAProxy, and finds the switches to set."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.model.traffic.traffic_totals import TrafficTotals
@@ -9,16 +9,16 @@ from flightmode.model.web.entry import AppState, EntryRequests
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.parts.entry.haproxy.rules.config import (
-    APPS,
     CUSTOMERS,
     LAST_RESORT,
     LOCAL,
     MAINTENANCE,
     MAINTENANCE_SWITCH,
+    SCHEDULER_SERVERS,
+    WRITING_CUSTOMERS,
     server_name,
     server_weights,
 )
-from flightmode.parts.entry.haproxy.rules.lanes import HEAVY_LANE, OVERFLOW_LANE, lane_server_names
 from flightmode.parts.entry.haproxy.rules.nginx_routes import BODIES
 from flightmode.parts.entry.haproxy.rules.staging import STAGING_BACKEND, STAGING_HERE
 
@@ -95,14 +95,12 @@ def read_app_states(
         evidence = _describe_down_reason(row)
         if row.check == _UNCHECKED and machine in known:
             evidence = known[machine].evidence
-        others = (LAST_RESORT, LOCAL) if machine == settings.machine else ()
-        in_lanes = lane_server_names(settings.site, machine)
-        count = count_active_requests(workers, server_name(machine), *others, *in_lanes)
+        others = (LAST_RESORT, LOCAL, *SCHEDULER_SERVERS) if machine == settings.machine else ()
+        count = count_active_requests(workers, server_name(machine), *others)
         # The other entries' requests depend on a second check, which has its own rhythm.
         checked: tuple[HaproxyStatsRow, ...] = (
             (row, workers.current.rows.get(LOCAL, row)) if machine == settings.machine else (row,)
         )
-        checked += tuple(workers.current.rows.get(name, row) for name in in_lanes)
         is_unsettled = not evidence and any(map(_has_recent_failure, checked))
         apps.append(AppState(machine, not evidence, row.weight == 0, count, evidence, is_unsettled))
     return tuple(apps)
@@ -191,8 +189,6 @@ def update_request_counts(before: RequestCounts, workers: HaproxyWorkers, now_s:
     if before.looked_s is None:
         return RequestCounts(now_s, totals, ever=RequestInterval(now_s, 0, 0))
     interval = _subtract_totals(totals, before.totals, before.looked_s)
-    if _has_heavy_queue(workers):
-        interval = replace(interval, queued_s=now_s - before.looked_s)
     requests = interval.requests
     failed = interval.failed
     intervals = (*before.intervals, interval)
@@ -229,23 +225,7 @@ def _subtract_totals(
     return RequestInterval(began_s, requests - refused, failed - refused, refused, served_ordinary)
 
 
-def _list_heavy_servers(worker: HaproxyWorker) -> list[HaproxyStatsRow]:
-    return [row for name, row in worker.rows.items() if name.startswith(f"{HEAVY_LANE}/")]
-
-
-def _has_heavy_queue(workers: HaproxyWorkers) -> bool:
-    return workers.current.rows.get(HEAVY_LANE, HaproxyStatsRow()).queued > 0
-
-
-def _count_successes(worker: HaproxyWorker, *backends: str) -> int:
-    return sum(worker.rows[name].answered - worker.rows[name].failed for name in backends if name in worker.rows)
-
-
 def _worker_request_totals(worker: HaproxyWorker) -> WorkerTotals:
-    rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, BODIES)]
+    rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, WRITING_CUSTOMERS, BODIES)]
     answered = sum(row.answered for row in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
-    # The backend's count includes its servers'.  The rest timed out in the queue.
-    refused = worker.rows.get(HEAVY_LANE, HaproxyStatsRow()).unconnected
-    refused -= sum(server.unconnected for server in _list_heavy_servers(worker))
-    served_ordinary = _count_successes(worker, APPS, OVERFLOW_LANE) - _count_successes(worker, "probes")
-    return WorkerTotals(answered, sum(row.failed for row in rows), refused, served_ordinary)
+    return WorkerTotals(answered, sum(row.failed for row in rows))

@@ -1,0 +1,77 @@
+"""Renders the parts of HAProxy's configuration that lead through the scheduler (`rust/scheduler`).
+
+A request for this machine's application takes that way while the scheduler answers its check.  Otherwise, or if the
+connection fails, the request goes straight to the application.  Health checks always do, so they wait in no queue.
+
+The scheduler has no configuration: a header gives it the settings with each request.  So it never needs a restart for
+a new setting.  A request for which the application accepts no connection comes back at the frontend `from-scheduler`.
+It has not run, so HAProxy marks the application down and tries another machine, as it does without the scheduler.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from flightmode.model.web.entry_controller_settings import EntrySettings
+from flightmode.model.web.scheduler import HEADER, RETURN_SOCKET, SOCKET
+from flightmode.parts.entry.haproxy.rules.answer_counts import UNANSWERED_HEADER
+from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
+
+SERVER: Final = "scheduler"
+"""Its name in each backend that leads to this machine's application."""
+CHECK: Final = f"scheduler-check/{SERVER}"
+_WAIT_SHARE: Final = 0.9
+"""Of `entry.timeout_s`.  The scheduler refuses a waiting request before HAProxy would give up on it with 504."""
+_ODD_TARGET: Final = r"[^!#-;=?-_a-~]"
+"""The scheduler's HTTP library refuses some of these characters, although the application may accept them."""
+
+
+def render_own_machine_choice(own: str, patient: str, others: Sequence[str]) -> str:
+    """Render the rules that set `txn.elsewhere` unless the backend would choose this machine's application.
+
+    These are the servers of the quick check, of the patient check, and of the other machines.
+    """
+    elsewhere = "http-request set-var(txn.elsewhere) bool(1) if"
+    is_down = f"!{{ srv_is_up({own}) }}"
+    rules = (
+        f"{elsewhere} {{ srv_uweight({own}) eq 0 }} || {is_down} !{{ srv_is_up({patient}) }}",
+        *(f"{elsewhere} {is_down} {{ srv_is_up({other}) }} {{ srv_uweight({other}) gt 0 }}" for other in others),
+    )
+    return "\n    ".join(rules)
+
+
+def render_scheduler_route(settings: EntrySettings, backend: str, app: str, choice: str) -> str:
+    """Render a backend's rules and its server.  `app` is the application's address.  `choice` sets `txn.elsewhere`."""
+    site = settings.site
+    if not site.has_scheduler:
+        return "# There is no scheduler."
+    wait_ms = round(site.timeout_s * _WAIT_SHARE * 1000)
+    route = f"{backend} {app} {wait_ms} {site.app_threads}"
+    health = f"{{ pathq -m str -- {quote_word(site.health_path)} }}" if site.has_health_page else "FALSE"
+    return f"""# The scheduler and the application must learn that a client has left.
+    option abortonclose
+    {choice}
+    acl scheduled var(txn.scheduled) -m found
+    http-request set-var(txn.scheduled) bool(1) if {{ srv_is_up({CHECK}) }} !{{ var(txn.elsewhere) -m found }} \
+!{{ fe_name from-scheduler }} !{health} !{{ pathq -m reg {quote_word(_ODD_TARGET)} }}
+    http-request del-header {HEADER}
+    http-request set-header {HEADER} {quote_word(route)} if scheduled
+    http-response deny deny_status 503 if {{ res.hdr({UNANSWERED_HEADER}) -m str refused }}
+    use-server {SERVER} if scheduled
+    server {SERVER} {quote_socket(settings, SOCKET)} weight 0 pool-max-conn 0"""
+
+
+def render_scheduler_sections(settings: EntrySettings, default: str, other: str) -> str:
+    """Render the scheduler's check, and the frontend that leads a request back to one of these two backends."""
+    if not settings.site.has_scheduler:
+        return ""
+    return f"""backend {CHECK.partition("/")[0]}
+    option httpchk
+    http-check send meth GET uri / ver HTTP/1.1 hdr Host {SERVER} hdr {HEADER} ping
+    timeout check 2s
+    server {SERVER} {quote_socket(settings, SOCKET)} check inter 1s fastinter 200ms downinter 200ms fall 2 rise 1
+
+frontend from-scheduler
+    bind {quote_socket(settings, RETURN_SOCKET)} mode 600
+    use_backend {other} if {{ req.fhdr({HEADER}) -m beg {other} }}
+    default_backend {default}
+"""
