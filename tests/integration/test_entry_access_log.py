@@ -114,52 +114,6 @@ async def test_the_log_says_how_many_requests_it_has_lost(tmp_path: Path, monkey
             assert int(text.split()[-1]) == 700 - text.count("/flood") > 0
 
 
-async def test_the_report_names_the_client_and_the_page_that_hold_the_application(tmp_path: Path) -> None:
-    async with bed_of(tmp_path, 1, trusted_proxies=("127.0.0.0/8",)) as bed:
-        [machine] = bed.apps
-        app = bed.apps[machine]
-        async with collecting(bed, machine):
-            crawler = {"X-Forwarded-For": "2001:db8::7"}
-            slow = [asyncio.create_task(bed.ask(machine, "/wait", headers=crawler)) for _ in range(60)]
-            await until(lambda: len(app.seen) == 60, "all slow requests wait")
-            # Ten requests must be enough, because without systemd the kernel queues only so many datagrams.
-            ends_s = time.monotonic() + 3.5
-            while time.monotonic() < ends_s:
-                await bed.ask(machine, headers={"X-Forwarded-For": "203.0.113.9"})
-                await asyncio.sleep(0.02)
-            app.release.set()
-            await asyncio.gather(*slow)
-            report = await until(
-                bed.controllers[machine].reconcile_once, "a client is heavy", holds=lambda new: bool(new.heavy_client)
-            )
-            assert report.heavy_client
-            assert report.heavy_client.name == "2001:db8::/64"
-            assert report.heavy_page
-            assert report.heavy_page.name == "/wait"
-
-
-@pytest.mark.parametrize(
-    ("trusted", "forwarded_for", "others"),
-    [
-        ((), "", 0),
-        ((), "203.0.113.9", 3),
-        (("127.0.0.0/8",), "203.0.113.9", 0),
-        (("127.0.0.0/8",), "203.0.113.9, 198.51.100.1", 3),
-    ],
-)
-async def test_refusals_behind_an_unlisted_proxy_are_not_those_of_one_program(
-    tmp_path: Path, trusted: tuple[str, ...], forwarded_for: str, others: int
-) -> None:
-    async with bed_of(tmp_path, 1, trusted_proxies=trusted) as bed:
-        [machine] = bed.apps
-        async with collecting(bed, machine) as path:
-            await bed.apps[machine].stop()
-            headers = {"X-Forwarded-For": forwarded_for} if forwarded_for else {}
-            assert [(await bed.ask(machine, headers=headers)).status for _ in range(3)] == [503] * 3
-            await read_lines(path, 3)
-            assert (await bed.controllers[machine].reconcile_once()).refused_others == others
-
-
 async def test_a_write_that_hangs_does_not_hold_up_the_controller(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 1) as bed:
         [machine] = bed.apps

@@ -29,11 +29,7 @@ class LoggedRequest:
     """-1: the client left before it got one."""
     sent_bytes: int
     total_ms: int
-    waited_ms: int
-    """How long the entry waited for the response's headers.  A download or a WebSocket adds nothing to it."""
     user_agent: str
-    is_relayed: bool
-    """Whether `X-Forwarded-For` shows that `client` is itself a proxy."""
 
 
 @dataclass(frozen=True, slots=True)

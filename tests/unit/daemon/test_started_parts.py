@@ -55,7 +55,7 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
 async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    controller, faults = Mock(observers=[], run=AsyncMock(), heavy_limit=AsyncMock()), AsyncMock()
+    controller, faults = Mock(observers=[], run=AsyncMock()), AsyncMock()
     monkeypatch.setattr(asyncio.get_running_loop(), "add_signal_handler", Mock())
     monkeypatch.setattr(entry, "load_entry_settings", lambda _: Mock(state_dir=tmp_path))
     monkeypatch.setattr(entry, "load_anycast_hook", lambda *_: None)
@@ -69,7 +69,6 @@ async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(
     faults.inject_fault.assert_awaited_once_with(order)
     faults.end_fault.assert_awaited_once_with("d1")
     assert report.fault_made == "d1"
-    controller.heavy_limit.run.assert_called_once()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,6 @@ import shutil
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +23,6 @@ from flightmode.parts.entry.haproxy.rules.access_log import (
     format_time,
     parse_datagram,
 )
-from flightmode.parts.entry.haproxy.rules.lanes_traffic import Refusals, WaitingTimes, name_client, name_page
 from flightmode.parts.entry.haproxy.rules.stats import SPARE_BYTES
 from flightmode.process.background_tasks import start_lasting_task
 
@@ -52,25 +50,14 @@ class AccessLogCollector:
         """The datagrams that wait to be written, each batch with its time."""
         self._lost = LostRequests()
         self._has_begun = False
-        self._clients = WaitingTimes()
-        self._pages = WaitingTimes()
-        self._refusals = Refusals()
         self._datagrams = 0
         self._expired_s = -math.inf
         self._problem = ""
 
     def observe_report(self, report: EntryReport, site: EntrySite, _requests: EntryRequests) -> EntryReport:
-        """Follow the site's setting, and add the heavy client and page."""
+        """Follow the site's setting."""
         self._is_on = site.has_access_log
-        if not self._is_on:
-            return report
-        now_s = self._now_s()
-        return replace(
-            report,
-            heavy_client=self._clients.find_heaviest(now_s),
-            heavy_page=self._pages.find_heaviest(now_s),
-            refused_others=self._refusals.count_others(now_s),
-        )
+        return report
 
     async def run(self) -> None:
         """Work until cancelled.  The files expire also while the socket can't be opened."""
@@ -113,7 +100,7 @@ class AccessLogCollector:
             await asyncio.sleep(pause_s)
 
     def _process_batches(self) -> list[str]:
-        """Count the requests that have come, and return their lines."""
+        """Return the lines of the requests that have come."""
         batches = self._batches
         self._batches = []
         self._datagrams = 0
@@ -128,11 +115,7 @@ class AccessLogCollector:
                     lines.append(f"{time_text} the controller has started: earlier requests may be missing\n")
             lines += [format_line(request, time_text) for request in batch]
             requests += batch
-        now_s = self._now_s()
-        self._clients.add([(name_client(request.client), request.waited_ms) for request in requests], now_s)
-        self._pages.add([(name_page(request.path), request.waited_ms) for request in requests], now_s)
         lost = self._lost.count_new(requests)
-        self._refusals.add(requests, lost, now_s)
         if lost:
             lines.append(f"{format_time(self._wall_s())} requests that are missing above: {lost}\n")
         return lines

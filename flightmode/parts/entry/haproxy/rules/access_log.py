@@ -48,11 +48,10 @@ def render_access_log(settings: EntrySettings) -> str:
     return "\n    ".join(
         (
             f"log {quote_socket(settings, SOCKET)} len {DATAGRAM_BYTES} format raw local0",
-            f"log-format 'request %pid %lc %ci %[var(txn.log_client)] %[var(txn.log_hops)] %ST %B %Ta %Tc %Tr {texts}'",
+            f"log-format 'request %pid %lc %ci %[var(txn.log_client)] %ST %B %Ta {texts}'",
             "option dontlognull",
             f"http-request set-log-level silent if {is_probe}",
             "http-request set-var(txn.log_client) req.hdr_ip(x-forwarded-for,-1) if trusted",
-            "http-request set-var(txn.log_hops) req.hdr_cnt(x-forwarded-for)",
             *(f"http-request set-var(txn.{name}) {sample}" for name, sample in _TEXTS.items()),
         )
     )
@@ -64,13 +63,7 @@ def parse_datagram(datagram: bytes) -> LoggedRequest | None:
     if fields[:1] != ["request"]:
         return None
     try:
-        worker, number, source, forwarded_for, hops, status, size, total, connect, response = fields[1:11]
-        method, host, path, agent = fields[11:]
-        total_ms = int(total)
-        waited_ms = int(response)
-        # HAProxy gives -1 for a step that the request has not completed.
-        if waited_ms < 0:
-            waited_ms = 0 if connect == "-1" else total_ms
+        worker, number, source, forwarded_for, status, size, total, method, host, path, agent = fields[1:]
         return LoggedRequest(
             worker,
             int(number),
@@ -80,10 +73,8 @@ def parse_datagram(datagram: bytes) -> LoggedRequest | None:
             _decode_path(path),
             int(status),
             int(size),
-            total_ms,
-            waited_ms,
+            int(total),
             _decode_user_agent(agent),
-            hops not in ("-", "0" if forwarded_for == "-" else "1"),
         )
     except ValueError:
         return None
@@ -119,10 +110,10 @@ def _decode_user_agent(field: str) -> str:
 @lru_cache(maxsize=_CACHED_TEXTS)
 def _decode_path(field: str) -> str:
     path = _decode_hex(field)
-    return path.decode() if _HARMLESS_PATH.fullmatch(path) else _mask_path(path)
+    return path.decode() if _HARMLESS_PATH.fullmatch(path) else mask_path(path)
 
 
-def _mask_path(path: bytes) -> str:
+def mask_path(path: bytes) -> str:
     """Remove what may be a credential, as in the link of a password reset.
 
     The result is percent-encoded, so it is no markup in a terminal, a chat or a browser.

@@ -10,7 +10,7 @@ from flightmode.parts.entry.haproxy.rules.access_log import LostRequests, parse_
 
 
 def parse_request(path: str = "/", worker: int = 7, number: int = 0) -> LoggedRequest:
-    datagram = f"request {worker} {number} 192.0.2.1 - 0 200 0 1 0 1 - - {path.encode().hex().upper()} -"
+    datagram = f"request {worker} {number} 192.0.2.1 - 200 0 1 - - {path.encode().hex().upper()} -"
     request = parse_datagram(datagram.encode())
     assert request is not None
     return request
