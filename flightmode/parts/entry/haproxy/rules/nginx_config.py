@@ -1,8 +1,8 @@
 """Renders the configuration of an entry's nginx, for versions 1.18 to 1.26.
 
-nginx does the two things that HAProxy can't.  It serves files, and it collects a body of unknown
-length, because WSGI applications read only as much as `Content-Length` says.  It hands every
-request that it does not answer back to HAProxy, which alone chooses the application.
+nginx does the two things that HAProxy can't.  It serves files, and it collects the body of an upload
+(`nginx_routes.py` says which).  It hands every request that it does not answer back to HAProxy,
+which alone chooses the application.
 
 No setting of the user is in it, so it needs no reload.
 """
@@ -21,6 +21,38 @@ from flightmode.model.web.nginx_paths import (
 _HASHED: Final = r"[.-](?=[0-9]*[a-f])[0-9a-f]{12,}(\.[A-Za-z0-9]+)+$"
 """A name with a hash of the content, as Django makes them.  A date or a word does not match."""
 _TEXTS: Final = "text/css text/plain text/javascript application/javascript"
+_MORE_TYPES: Final = {
+    "application/geo+json": "geojson",
+    "application/json": "map topojson",
+    "application/ld+json": "jsonld",
+    "application/manifest+json": "webmanifest",
+    "application/wasm": "wasm",
+    "application/xslt+xml": "xsl xslt",
+    "application/yaml": "yaml yml",
+    "font/collection": "ttc",
+    "font/otf": "otf",
+    "font/ttf": "ttf",
+    "model/gltf+json": "gltf",
+    "model/gltf-binary": "glb",
+    "model/obj": "obj",
+    "model/stl": "stl",
+    "text/calendar": "ics",
+    "text/csv": "csv",
+    "text/javascript": "mjs cjs",
+    "text/markdown": "md",
+    "text/tab-separated-values": "tsv",
+    "text/vtt": "vtt",
+}
+"""The extensions that nginx's own list lacks, at least in 1.18.  All of these types can be compressed."""
+_COMPRESSIBLE: Final = (
+    "application/atom+xml application/postscript application/rss+xml application/rtf application/vnd.apple.mpegurl"
+    " application/vnd.google-earth.kml+xml application/vnd.ms-fontobject application/xhtml+xml image/svg+xml"
+    " image/x-icon image/x-ms-bmp image/bmp text/mathml text/xml"
+)
+"""The other such types in nginx's own list.  It always compresses text/html.
+
+A file of unknown type is sent as it is: it may be an archive, whose download must have a length and be resumable.
+"""
 
 
 def render_nginx_config(run_dir: str, bodies_dir: str, app_root: str, staging_root: str) -> str:
@@ -28,6 +60,8 @@ def render_nginx_config(run_dir: str, bodies_dir: str, app_root: str, staging_ro
     unused = "\n    ".join(
         f"{module}_temp_path {bodies_dir}/{module};" for module in ("proxy", "fastcgi", "uwsgi", "scgi")
     )
+    types = "\n        ".join(f"{media_type} {extensions};" for media_type, extensions in _MORE_TYPES.items())
+    compressed = "\n        ".join(sorted({*_TEXTS.split(), *_COMPRESSIBLE.split(), *_MORE_TYPES}))
     return f"""# Made by `flightmode provision`.
 daemon off;
 pid {run_dir}/nginx.pid;
@@ -44,14 +78,10 @@ http {{
 
     include /etc/nginx/mime.types;
     types {{
-        text/javascript mjs;
-        application/json map;
-        application/manifest+json webmanifest;
-        font/otf otf;
-        font/ttf ttf;
-        text/csv csv;
-        text/vtt vtt;
+        {types}
     }}
+    gzip_types
+        {compressed};
     default_type application/octet-stream;
     map $uri $caching {{
         "~{_HASHED}" "max-age=31536000, immutable";
@@ -111,7 +141,6 @@ def _render_static_server(run_dir: str, socket: str, app_root: str) -> str:
             gzip_proxied any;
             gzip_comp_level 4;
             gzip_min_length 1000;
-            gzip_types {_TEXTS} application/json image/svg+xml;
         }}
         location @application {{ proxy_pass http://unix:{run_dir}/{RETURN_SOCKET}; }}
     }}"""
