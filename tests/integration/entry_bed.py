@@ -70,6 +70,8 @@ class App:
             return web.Response(status=200 if self.is_healthy else 500)
         is_first = (request.method, request.path) not in self.seen[-3:]
         self.seen.append((request.method, request.path))
+        if request.path == "/unread":
+            return web.Response(body=bytes(int(request.query["bytes"])))
         # Like a WSGI application, it reads only as much as Content-Length says.
         body = await request.content.read() if request.content_length else b""
         if request.path == "/socket":
@@ -86,7 +88,8 @@ class App:
         headers = [(name.lower(), value) for name, value in request.headers.items()]
         status = {"/error": 500, "/gateway": 502}.get(request.path, 200)
         said = {"app": self._entry.name, "headers": headers, "path": request.raw_path}
-        return web.json_response(said | {"body": hashlib.sha256(body).hexdigest()}, status=status)
+        for_nginx = {"X-Accel-Buffering": "no"} if request.path == "/upload" else None
+        return web.json_response(said | {"body": hashlib.sha256(body).hexdigest()}, status=status, headers=for_nginx)
 
 
 class Node:

@@ -1,4 +1,4 @@
-"""Static files, bodies of unknown length and repeats, with real HAProxy and nginx."""
+"""Static files, uploads and repeats, with real HAProxy and nginx."""
 
 import asyncio
 import hashlib
@@ -19,6 +19,7 @@ from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.parts.entry.haproxy.nginx_watch import SILENT_S
 from flightmode.parts.entry.haproxy.rules import stats
 from tests.integration.entry_bed import Bed, bed_of, controller_of
+from tests.integration.http2_client import post_by_http2
 from tests.wait import until
 
 HASHED = "/static/app.0123456789ab.css"
@@ -28,33 +29,6 @@ BODY = bytes(range(256)) * 4000
 async def split_body() -> AsyncIterator[bytes]:
     yield BODY[:10]
     yield BODY[10:]
-
-
-async def post_by_http2(bed: Bed, body: bytes) -> bytes:
-    """Send a body without a length, and return the answer's.  aiohttp lacks HTTP/2 (RFC 9113)."""
-    data, headers, settings, ends_stream, ends_headers = 0, 1, 4, 1, 4
-
-    def pack_frame(kind: int, flags: int, stream: int, content: bytes) -> bytes:
-        return len(content).to_bytes(3) + bytes((kind, flags)) + stream.to_bytes(4) + content
-
-    fields = {":method": "POST", ":scheme": "https", ":authority": DOMAIN, ":path": "/upload"}
-    block = "".join(f"\0{len(name):c}{name}{len(text):c}{text}" for name, text in fields.items())
-    tls, where = bed.entries.trust(), (bed.entries["web1"].address, bed.entries.site.https_port)
-    tls.set_alpn_protocols(["h2"])
-    reader, writer = await asyncio.open_connection(*where, ssl=tls, server_hostname=DOMAIN)
-    try:
-        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + pack_frame(settings, 0, 0, b""))
-        writer.write(pack_frame(headers, ends_headers, 1, block.encode()))
-        writer.write(pack_frame(data, 0, 1, body) + pack_frame(data, ends_stream, 1, b""))
-        answer = b""
-        while True:
-            head = await reader.readexactly(9)
-            content = await reader.readexactly(int.from_bytes(head[:3]))
-            answer += content if head[3] == data else b""
-            if head[3] in (data, headers) and head[4] & ends_stream:
-                return answer
-    finally:
-        writer.transport.abort()
 
 
 def take_requests(bed: Bed) -> list[tuple[str, str]]:
@@ -96,7 +70,7 @@ async def check_bodies(bed: Bed, machine: str) -> None:
         assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
         assert ("x-forwarded-for", "127.0.0.1") in answer.sent
     assert take_requests(bed) == [(machine, "POST"), (machine, "PUT")]
-    said = json.loads(await post_by_http2(bed, b"order"))
+    said = json.loads(await post_by_http2(bed, "/upload", b"order"))
     assert said["body"] == hashlib.sha256(b"order").hexdigest()
     assert take_requests(bed) == [(machine, "POST")]
 
@@ -107,6 +81,8 @@ async def check_repeats(bed: Bed, machine: str) -> None:
         assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")] * 2)
         assert not [name for name in answer.headers if "flightmode" in name.lower()]
     answer = await bed.ask("web1", "/fatal", "POST", data=split_body())
+    assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
+    answer = await bed.ask("web1", "/fatal", "POST", data=BODY)
     assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
     assert (await bed.ask("web1", "/gateway", "POST", data=split_body())).status == 502
     take_requests(bed)
@@ -130,7 +106,50 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
             await check_repeats(bed, machine)
             await bed.order("web1", EntryRequests((MachineDrain("web1", app_only=True),)))
         step = bed.controllers["web1"].reconcile_once
-        await until(step, "each 502 is counted once", holds=lambda report: report.failed == 10)
+        await until(step, "each 502 is counted once", holds=lambda report: report.failed == 12)
+
+
+async def test_files_are_compressed_unless_their_format_is(tmp_path: Path) -> None:
+    plain = ("wasm", "js", "mjs", "css", "html", "json", "map", "xml", "svg", "ico", "ttf", "otf", "csv", "glb", "md")
+    packed = ("png", "woff2", "zip", "mp4", "unknown")
+    async with bed_of(tmp_path, 1, static=("/static/",)) as bed:
+        directory = bed.entries["web1"].app_root / STATIC / SERVED / "static"
+        directory.mkdir(parents=True)
+        for extension in (*plain, *packed):
+            (directory / f"file.{extension}").write_bytes(BODY[:5000])
+            answer = await bed.ask("web1", f"/static/file.{extension}")
+            assert answer.body == BODY[:5000]
+            assert answer.headers.get("Content-Encoding") == ("gzip" if extension in plain else None), extension
+        # Browsers compile it during the download only with exactly this type.
+        assert (await bed.ask("web1", "/static/file.wasm")).headers["Content-Type"] == "application/wasm"
+
+
+@pytest.mark.parametrize("has_scheduler", [False, True])
+async def test_an_upload_over_http2_is_invited_and_ends_before_its_answer(tmp_path: Path, has_scheduler: bool) -> None:
+    body = BODY[:500_000]
+    async with bed_of(tmp_path, 1, has_scheduler=has_scheduler) as bed, asyncio.timeout(10):
+        for length in ({}, {"content-length": str(len(body))}):
+            answer = await post_by_http2(bed, "/upload", body, length | {"expect": "100-continue"})
+            assert json.loads(answer)["body"] == hashlib.sha256(body).hexdigest()
+            for size in (10, 600_000):
+                assert await post_by_http2(bed, f"/unread?bytes={size}", body, length) == bytes(size)
+
+
+async def test_a_large_upload_needs_neither_the_disk_nor_nginx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def is_collected() -> bool:
+        answer = await bed.ask("web1", "/upload", "POST", data=BODY)
+        assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
+        assert take_requests(bed) == [("web1", "POST")]
+        # nginx drops this header of the application's.
+        return "X-Accel-Buffering" not in answer.headers
+
+    async with bed_of(tmp_path, 1) as bed:
+        for spare_bytes in (1, 2**62, 1):
+            monkeypatch.setattr(stats, "SPARE_BYTES", spare_bytes)
+            await bed.controllers["web1"].reconcile_once()
+            assert await is_collected() == (spare_bytes == 1)
+        bed.entries["web1"].stop_nginx()
+        assert not await is_collected()
 
 
 async def test_uploads_end_before_they_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

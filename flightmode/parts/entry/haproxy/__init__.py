@@ -9,8 +9,8 @@ The way of a request
      keep-alive timeout can't break one.
   3. A request that the application may have seen is retried only if it is a GET, HEAD or OPTIONS.  If no application is
      up, the customer gets the maintenance page.
-  4. nginx has no port.  HAProxy sends it requests for static files, and bodies of unknown length, which it buffers
-     because a WSGI application reads only as much as `Content-Length` says.
+  4. nginx has no port.  HAProxy sends it requests for static files, and bodies that are large or of unknown
+     length, which it collects before the application gets them.
 
 The controller's loop, every 5 seconds, and faster while a command waits
   1. It updates the *plan*, from which haproxy.cfg is rendered, with the files from `provision` and the nodes' orders.

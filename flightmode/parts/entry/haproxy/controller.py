@@ -192,6 +192,9 @@ class EntryController:
     async def _stop_uploads_on_low_disk(self, workers: HaproxyWorkers) -> None:
         """End the uploads that nginx collects on the disk, before they fill it."""
         free_bytes = shutil.disk_usage(self._settings.state_dir).free
+        for pid, command in stats.choose_large_body_switches(workers, free_bytes):
+            await self._master.send_worker_command(pid, command)
+            _log.info("told HAProxy", command=command)
         for pid, command in stats.choose_upload_stops(workers, free_bytes):
             await self._master.send_worker_command(pid, command)
             _log.warning("ended uploads, because the disk is nearly full", free_bytes=free_bytes)

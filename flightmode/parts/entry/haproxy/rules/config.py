@@ -51,8 +51,10 @@ from flightmode.parts.entry.haproxy.rules.nginx_routes import (
     BODIES,
     RETURN_HEADER,
     UNSIZED_ACLS,
+    WAIT_FOR_BODY,
     render_file_acls,
     render_files_route,
+    render_large_body_route,
     render_nginx_sections,
     render_staging_routes,
 )
@@ -288,8 +290,9 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     {render_connection_cap(settings)}{_render_worker_rules(plan)}
     {render_access_log(settings)}
     {render_request_cap(settings)}
+    {UNSIZED_ACLS}
     # A slow client must not occupy one of the application's workers.
-    http-request wait-for-body time 15s
+    {WAIT_FOR_BODY}
     {_render_acme_challenge(plan)}
     {_render_header_rules(plan)}
     http-after-response del-header {UNANSWERED_HEADER}
@@ -301,7 +304,6 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     http-request set-var(txn.may_be_probe) bool(1) if probe || health
     http-after-response set-header {ENTRY_HEADER} 1 if {{ var(txn.may_be_probe) -m found }}{answers}
     use_backend {STAGING_BACKEND} if staging
-    {UNSIZED_ACLS}
     use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend probes if METH_GET health{only_probes}
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -394,6 +396,7 @@ def _render_router_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
 backend {WRITING_CUSTOMERS}
     {route}
     {COUNT_RULES}
+    {render_large_body_route(settings)}
 
 # The same way, but these requests are not counted.
 backend probes

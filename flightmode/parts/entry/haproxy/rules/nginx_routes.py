@@ -1,7 +1,12 @@
 """Renders the parts of HAProxy's configuration that lead to nginx, and back.
 
-A request for a static file goes to nginx just before the application.  A body of unknown length
-goes there at once, without the router: HAProxy 2.6.12 can hang on the chunks of another HAProxy,
+A request for a static file goes to nginx just before the application.  nginx also collects two kinds of bodies:
+
+- One of unknown length, because a WSGI application reads only as much as `Content-Length` says.
+- A large one, because an application may answer without reading it, for example with 401.  If that answer ends before
+  the upload, HAProxy cancels an HTTP/2 stream or drops the answer, and curl 7.88 stops sending and waits for ever.
+
+They go there at once, without the router: HAProxy 2.6.12 can hang on the chunks of another HAProxy,
 because they fill its buffer exactly (github.com/haproxy/haproxy/issues/2262).
 
 What nginx does not answer comes back at the frontend `from-nginx`, and goes on to an application.
@@ -15,7 +20,7 @@ from flightmode.parts.entry.haproxy.rules.answer_counts import COUNT_RULES, rend
 from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
 
 BODIES: Final = "bodies"
-"""The backend of the customers whose body nginx collects.  Its server is `nginx`.
+"""The backend of the customers whose body has no length.  Its server is `nginx`.
 
 In a backend of the staging site, the server with this name does that.
 """
@@ -26,8 +31,22 @@ RETURN_HEADER: Final = "X-Forwarded-Return"
 _IS_FILE: Final = "METH_GET static !health !upgrade"
 UNSIZED_ACLS: Final = """acl sized req.hdr(content-length) -m found
     acl has_body req.hdr(transfer-encoding) -m found
+    acl has_body req.hdr(expect) -i 100-continue
     acl has_body req.body_len gt 0"""
-"""HTTP/2 has no header for such a body.  The frontend `https` has waited for its first bytes."""
+"""HTTP/2 has no header for such a body.  It shows by its first bytes, or by the client's wait for `100 Continue`."""
+WAIT_FOR_BODY: Final = "http-request wait-for-body time 15s if sized || !{ req.hdr(expect) -i 100-continue }"
+"""Over HTTP/2, HAProxy sends `100 Continue` only if the body has a length.  nginx sends it for the others."""
+LARGE_BODIES: Final = "large-bodies"
+"""The server that collects large bodies.  While it is disabled or refuses connections, they go to the router."""
+_LARGE_BYTES: Final = f"{2**15}:{2**25}"
+"""A smaller body fits into the buffers on its way.  A larger one must not need room on the disk."""
+
+
+def render_large_body_route(settings: EntrySettings) -> str:
+    """Render the rules of a backend whose only other server is the router."""
+    return f"""option redispatch 1
+    use-server {LARGE_BODIES} if {{ req.hdr_val(content-length) {_LARGE_BYTES} }}
+    server {LARGE_BODIES} {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
 
 
 def render_files_route(files_condition: str = "") -> str:

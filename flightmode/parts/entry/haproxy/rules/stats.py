@@ -19,13 +19,14 @@ from flightmode.parts.entry.haproxy.rules.config import (
     server_name,
     server_weights,
 )
-from flightmode.parts.entry.haproxy.rules.nginx_routes import BODIES
+from flightmode.parts.entry.haproxy.rules.nginx_routes import BODIES, LARGE_BODIES
 from flightmode.parts.entry.haproxy.rules.staging import STAGING_BACKEND, STAGING_HERE
 
 WINDOW_S: Final = 60.0
 SPARE_BYTES: Final = 10**9
 """What uploads leave free, because PostgreSQL may use the same disk."""
-_COLLECTORS: Final = (f"{BODIES}/nginx", f"{STAGING_BACKEND}/{BODIES}", f"{STAGING_HERE}/{BODIES}")
+_LARGE_BODIES: Final = f"{WRITING_CUSTOMERS}/{LARGE_BODIES}"
+_COLLECTORS: Final = (f"{BODIES}/nginx", _LARGE_BODIES, f"{STAGING_BACKEND}/{BODIES}", f"{STAGING_HERE}/{BODIES}")
 """The servers whose uploads nginx collects."""
 _UNCHECKED: Final = "INI"
 NOT_CHECKED_YET: Final = "it is not checked yet"
@@ -72,6 +73,16 @@ def choose_upload_stops(workers: HaproxyWorkers, free_bytes: int) -> list[tuple[
         for worker in (workers.current, *workers.old)
         for server in _COLLECTORS
         if free_bytes < SPARE_BYTES and worker.rows.get(server, HaproxyStatsRow()).under_way
+    ]
+
+
+def choose_large_body_switches(workers: HaproxyWorkers, free_bytes: int) -> list[tuple[int, str]]:
+    """Return the commands that lead large bodies past nginx while the disk is nearly full, each with its pid."""
+    is_full = free_bytes < SPARE_BYTES
+    return [
+        (worker.pid, f"set server {_LARGE_BODIES} state {'maint' if is_full else 'ready'}")
+        for worker in (workers.current, *workers.old)
+        if _LARGE_BODIES in worker.rows and worker.rows[_LARGE_BODIES].status.startswith("MAINT") != is_full
     ]
 
 
