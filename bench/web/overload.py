@@ -1,208 +1,222 @@
-"""Measures what ordinary customers get during an overload, and what the protection costs on an ordinary day.
+"""Measures what customers get in floods, crowds, stalls and failovers, and what the protection costs a healthy site.
 
-    sudo ./dev bench overload [--beside COMMIT] [--servers threads,sync,uvicorn] [--cases script,leak,…] [--seconds 10]
+    ./dev bench overload [--servers threads,node] [--cases script,crowd-3] [--sides scheduler,off] [--seconds 15]
+    ./dev bench overload --seed 1 [--sites 24]
 
-contributing/benches.md has the method.  The status is 1 if this checkout misses a goal.
+The sides are this checkout's scheduler, the lanes of ce759504, and this checkout with the protection off.
+contributing/benches.md has the method.  The status is 1 if the scheduler misses a goal.
 """
 
 import asyncio
 import io
 import os
-import re
-import signal
-import statistics
-import subprocess
 import sys
+import tempfile
 import time
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
 from typing import Annotated, Final
 
+import psutil
 import typer
 
 from bench.harness import clean_exit
-from bench.web.overload_clients import Answer, HeavyLoad, Site, heavy_clients, ordinary_customers
-from bench.web.overload_cluster import HERE, SERVERS, OverloadCluster, overload_cluster
-from chaos.entries import DOMAIN
+from bench.web import overload_figures as figures
+from bench.web.overload_cases import CASES, Case, Kind, list_cases
+from bench.web.overload_clients import generate_load
+from bench.web.overload_cluster import OverloadCluster, overload_cluster
+from bench.web.overload_drawn import draw_case
+from bench.web.overload_figures import Figure, Recording
+from bench.web.overload_servers import SERVERS
+from bench.web.overload_sites import Programs, Side, Site, Trial, open_lone_entries, prepare_site, unpack_lanes
+from bench.web.overload_waves import Wave, plan_waves
+from chaos import programs
 from flightmode.demo.cluster.host_names import DATABASES
 
-LOADS: Final = {
-    "script": HeavyLoad("/archive/all", clients=200, addresses=1),
-    "crawler": HeavyLoad("/archive/{number}", clients=200, addresses=200),
-    # Five payments a second that take 25 s each keep 125 requests open.
-    "payments": HeavyLoad("/pay/{number}", clients=125, addresses=125),
-    "tenant": HeavyLoad("/report/acme/{word}", clients=120, addresses=1),
-    "cpu": HeavyLoad("/thumbnail", clients=40, addresses=40),
-    "query": HeavyLoad("/search", clients=40, addresses=40, is_in_database=True),
-    "leak": HeavyLoad("/leak", clients=40, addresses=40, repeats=False, is_in_database=True),
-}
-CASES: Final = ("quiet", "full-cpu", "full-threads", *LOADS, "failovers", "deploys")
-_HOT_PAGE_MS: Final = {"threads": 300, "sync": 20, "uvicorn": 300}
-"""In `full-threads`, the page waits so long that the threads run out before the processors do."""
-_IN_TIME_S: Final = 2.0
-_GOAL_SHARE: Final = 0.99
-_GOAL_THROUGHPUT: Final = 0.97
-_CUSTOMERS_PER_S: Final = 20.0
-_RAMP_S: Final = 1.0
-_PATIENCE_S: Final = 30.0
-"""How long a customer waits during a failover or a deploy."""
+_PACKAGES: Final = programs.ROOT / "overload-servers"
+_WARM_UP_S: Final = 5.0
+_STAGGER_S: Final = 0.4
+"""Between the beginnings of a wave's trials, so that their floods don't all connect at once."""
+_CROWD_BEFORE_FAILOVER_S: Final = 5.0
+_TICK_S: Final = 0.02
+_MOST_LAG_S: Final = 0.1
+
+type Course = Callable[[], Awaitable[None]]
+"""What happens during a measurement.  That ends when this returns."""
 
 
 @dataclass(slots=True)
 class OverloadBench:
-    """Runs the cases on one cluster, and prints each figure when it has it."""
+    """Runs waves, and prints each figure when it has it."""
 
-    web: OverloadCluster
+    room: Path
+    programs: Programs
     seconds: float
-    database_seconds: float
-    rounds: int
     times: int
-    missed: list[str] = field(default_factory=list)
+    cluster: OverloadCluster | None = None
+    results: dict[Trial, Figure] = field(default_factory=dict)
 
-    async def measure(self, server: str, case: str) -> None:
-        label = f"{server}, {case}"
-        if case in ("full-cpu", "full-threads"):
-            await self._measure_throughput(label, f"/hot/{_HOT_PAGE_MS[server] if case == 'full-threads' else 0}")
-        elif case in ("failovers", "deploys"):
-            await self._measure_refusals(label, server, case)
-        else:
-            for side in self.web.sites:
-                await self._measure_overload(label, side, LOADS.get(case, HeavyLoad("", clients=0, addresses=0)))
+    async def run_wave(self, wave: Wave) -> None:
+        began_s = time.monotonic()
+        with ExitStack() as stack:
+            sites = [await self._prepare_site(stack, trial) for trial in wave]
+            with ThreadPoolExecutor(2 * (os.process_cpu_count() or 1)) as starter:
+                list(starter.map(Site.start, sites))
+            started_s = time.monotonic()
+            lags_s: list[float] = []
+            psutil.cpu_percent()
+            async with asyncio.TaskGroup() as tasks:
+                ticker = tasks.create_task(_record_lags(lags_s))
+                lines = await asyncio.gather(*self._begin_trials(tasks, sites))
+                ticker.cancel()
+            busy_percent = psutil.cpu_percent()
+        lag_s = sorted(lags_s)[int(0.99 * len(lags_s))]
+        print(*lines, sep="\n")
+        print(f"  {started_s - began_s:.0f} s to start, {time.monotonic() - started_s:.0f} s to run", end="")
+        print(f"; processors {busy_percent:.0f} % busy; 1 % of the clients' timers over {1000 * lag_s:.0f} ms late")
+        if lag_s > _MOST_LAG_S:
+            print("  THE LOAD GENERATOR HAS LAGGED, so these figures are doubtful.  Lower --parallel or --rate.")
 
-    async def _measure_overload(self, label: str, side: str, load: HeavyLoad) -> None:
-        site = self.web.sites[side]
-        if load.is_in_database:
-            await self.web.set_first_aid("always" if side == HERE else "never")
-        self.web.overload_file.touch()
-        async with heavy_clients(site, load, _RAMP_S) as heavy_answers:
-            await asyncio.sleep(_RAMP_S)
-            began_s = time.monotonic()
-            async with ordinary_customers(site, _CUSTOMERS_PER_S, _IN_TIME_S) as answers:
-                await asyncio.sleep(self.database_seconds if load.is_in_database else self.seconds)
-            late = [answer.began_s - began_s for answer in answers if not answer.is_served]
-            share = 1 - len(late) / len(answers)
-            print(f"{label}, {side}: {share:.1%} of {len(answers)} within {_IN_TIME_S:g} s", end="")
-            print(f", missed from {min(late):.0f} s to {max(late):.0f} s" if late else "", end="")
-            print(f"; ordinary {_count(answers)}; heavy {_count(heavy_answers)}; load {os.getloadavg()[0]:.1f}")
-            if side == HERE and share < _GOAL_SHARE:
-                self.missed.append(label)
-        self.web.overload_file.unlink()
-        if load.is_in_database:
-            await self.web.free_pool()
-        await self.web.wait_until_calm()
+    async def _prepare_site(self, stack: ExitStack, trial: Trial) -> Site:
+        room = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=self.room)))
+        if not trial.case.needs_cluster:
+            return stack.enter_context(prepare_site(room, trial, self.programs))
+        assert self.cluster is not None
+        database_url = await self.cluster.create_database()
+        open_entries = self.cluster.open_entries if trial.case.kind is Kind.DEPLOYS else open_lone_entries
+        return stack.enter_context(prepare_site(room, trial, self.programs, database_url, open_entries))
 
-    async def _measure_throughput(self, label: str, path: str) -> None:
-        """Saturate one page.  The sides take turns, and the ratio is that of neighbouring runs."""
-        rates: dict[str, list[float]] = {side: [] for side in self.web.sites}
-        refused = Counter[str]()
-        await asyncio.to_thread(_saturate, self.web.sites[HERE], path, 1)
-        for number in range(self.rounds):
-            for side in sorted(rates, reverse=number % 2 == 1):
-                await self.web.wait_until_calm()
-                per_s, failures = await asyncio.to_thread(_saturate, self.web.sites[side], path, 2)
-                rates[side].append(per_s)
-                refused[side] += failures
-        for side, side_rates in rates.items():
-            print(f"{label}, {side}: {_format_spread(side_rates, '.0f')} requests a second, {refused[side]} failed")
-        ratios = [ours / theirs for ours, theirs in zip(rates[HERE], rates[self.web.commit], strict=True)]
-        print(f"{label}, ratio: {_format_spread(ratios, '.1%')}; load {os.getloadavg()[0]:.1f}")
-        if statistics.median(ratios) < _GOAL_THROUGHPUT or refused[HERE]:
-            self.missed.append(label)
-        await self.web.wait_until_calm()
+    def _begin_trials(self, tasks: asyncio.TaskGroup, sites: Sequence[Site]) -> list[asyncio.Task[str]]:
+        if sites[0].trial.case.kind in (Kind.FAILOVER_IN_CROWD, Kind.FAILOVERS, Kind.DEPLOYS):
+            disturbance = tasks.create_task(self._disturb_cluster(sites[0]))
+            return [tasks.create_task(self._run_trial(site, 0, lambda: disturbance)) for site in sites]
+        trials = []
+        for number, site in enumerate(sites):
+            stall_s = site.trial.case.stall_s
+            seconds = max(self.seconds, figures.compute_stall_run_s(stall_s)) if stall_s else self.seconds
+            trials.append(self._run_trial(site, number * _STAGGER_S, partial(asyncio.sleep, seconds)))
+        return [tasks.create_task(trial) for trial in trials]
 
-    async def _measure_refusals(self, label: str, server: str, case: str) -> None:
-        async with ordinary_customers(self.web.sites[HERE], _CUSTOMERS_PER_S, _PATIENCE_S) as answers:
-            for number in range(self.times):
-                if case == "deploys":
-                    await self._replace_application(DATABASES[number % 2], server)
-                else:
-                    await self._fail_over(is_crash=number % 2 == 1)
-        longest_s = max(answer.took_s for answer in answers)
-        print(f"{label}, {HERE}: {self.times} times, {_count(answers)}, the longest took {longest_s:.1f} s")
-        if not all(answer.is_served for answer in answers):
-            self.missed.append(label)
+    async def _disturb_cluster(self, site: Site) -> None:
+        assert self.cluster is not None
+        await asyncio.sleep(_WARM_UP_S)
+        match site.trial.case.kind:
+            case Kind.FAILOVER_IN_CROWD:
+                await asyncio.sleep(_CROWD_BEFORE_FAILOVER_S)
+                await self.cluster.fail_over(is_crash=True)
+                await asyncio.sleep(figures.RECOVERY_S + figures.CROWD_AFTER_FAILOVER_S)
+            case Kind.FAILOVERS:
+                for number in range(self.times):
+                    await self.cluster.fail_over(is_crash=number % 2 == 1)
+            case Kind.DEPLOYS:
+                for number in range(self.times):
+                    await self.cluster.replace_application(site, DATABASES[number % 2])
 
-    async def _replace_application(self, name: str, server: str) -> None:
-        """Do what an entry sees of a deploy on one machine."""
-        await self.web.run_command("drain", name, "--app-only")
-        await self.web.stop_application(name)
-        await self.web.start_application(name, server)
-        await self.web.run_command("undrain", name)
+    async def _run_trial(self, site: Site, delay_s: float, course: Course) -> str:
+        """Measure one site, and return its line."""
+        case = site.trial.case
+        await asyncio.sleep(delay_s)
+        async with generate_load(site.url, site.entries.trust(), seed=case.label) as load:
+            load.start(case.usual, is_added=False)
+            await asyncio.sleep(_WARM_UP_S)
+            first_report = await site.read_report()
+            begins_s = time.monotonic()
+            load.stall_ends_wall_s = time.time() + case.stall_s
+            if case.added:
+                load.start(case.added, is_added=True)
+            await course()
+            recording = Recording(load.requests, begins_s, time.monotonic())
+            last_report = await site.read_report()
+            await asyncio.sleep(figures.IN_TIME_S)
+            if case.kind in (Kind.FAILOVERS, Kind.DEPLOYS):
+                await load.wait_for(recording.list_measured())
+        figure = figures.compute_figure(case, recording)
+        self.results[site.trial] = figure
+        line = f"{case.label}, {site.trial.side}: {figure.text} {figure.details}"
+        if first_report is None or last_report is None:
+            return line
+        if not last_report["requests"]:
+            raise RuntimeError(f"no request of {case.label} has passed the scheduler:\n{site.front.log.read_text()}")
+        return f"{line}; limit {first_report['limit']} to {last_report['limit']}"
 
-    async def _fail_over(self, *, is_crash: bool) -> None:
-        cluster = self.web.cluster
-        leader = (await cluster.wait_until(lambda now: now.is_healthy, "a healthy cluster")).state.leader
-        old_pid = cluster.postmaster_pid(leader)
-        if is_crash:
-            os.kill(old_pid, signal.SIGKILL)
-        else:
-            await self.web.run_command("switchover", "--yes")
-        # After several crashes in a row, the primary may restart in place, in the same term.
-        await cluster.wait_until(
-            lambda now: now.is_healthy and cluster.find_postmaster_pid(now.state.leader) not in (None, old_pid),
-            "a new primary",
-        )
+    def has_missed(self, case: Case) -> bool:
+        figure = self.results.get(Trial(case, Side.SCHEDULER))
+        return figure is not None and figures.misses_goal(case, figure, self.results.get(Trial(case, Side.OFF)))
 
-
-def _saturate(site: Site, path: str, seconds: int) -> tuple[float, int]:
-    """Run wrk against both entries.  Return the served requests a second, and the number of failures."""
-    argv = ["wrk", "-t1", "-c64", f"-d{seconds}s", "--timeout=10s", "-H", f"Host: {DOMAIN}"]
-    urls = [f"https://{address}:{site.port}{path}" for address in site.addresses]
-    runs = [subprocess.Popen([*argv, url], stdout=subprocess.PIPE, text=True) for url in urls]
-    reports = "".join(run.communicate()[0] for run in runs)
-    rates = re.findall(r"Requests/sec: +([\d.]+)", reports)
-    if len(rates) != len(urls):
-        raise RuntimeError(f"wrk has failed:\n{reports}")
-    refusals = sum(map(int, re.findall(r"Non-2xx or 3xx responses: (\d+)", reports)))
-    socket_errors = sum(map(int, re.findall(r"(?:connect|read|write|timeout) (\d+)", reports)))
-    return sum(map(float, rates)) - refusals / seconds, refusals + socket_errors
-
-
-def _count(answers: Sequence[Answer]) -> dict[str, int]:
-    return dict(Counter(answer.outcome for answer in answers))
+    def print_table(self, title: str, cases: Sequence[Case], sides: Sequence[Side]) -> None:
+        width = max(len(label) for label in (title, *(case.label for case in cases)))
+        print(f"\n{title:{width}}", *(f"{side:>10}" for side in sides))
+        for case in cases:
+            row = [self.results.get(Trial(case, side)) for side in sides]
+            if any(row):
+                cells = (f"{figure.text if figure else '':>10}" for figure in row)
+                print(f"{case.label:{width}}", *cells, " MISSED" if self.has_missed(case) else "")
 
 
-def _format_spread(values: Sequence[float], form: str) -> str:
-    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
+async def _record_lags(lags_s: list[float]) -> None:
+    while True:
+        due_s = time.monotonic() + _TICK_S
+        await asyncio.sleep(_TICK_S)
+        lags_s.append(time.monotonic() - due_s)
+
+
+async def _run_waves(bench: OverloadBench, waves: Sequence[Wave]) -> None:
+    """The waves that need the cluster come last, so that it takes no processor from the others."""
+    async with AsyncExitStack() as stack:
+        for number, wave in enumerate(sorted(waves, key=lambda wave: wave[0].case.needs_cluster), 1):
+            if wave[0].case.needs_cluster and bench.cluster is None:
+                bench.cluster = await stack.enter_async_context(overload_cluster())
+            print(f"Wave {number} of {len(waves)}")
+            await bench.run_wave(wave)
 
 
 def _choose(text: str, known: Sequence[str]) -> list[str]:
     names = text.split(",")
     if unknown := set(names) - set(known):
         raise typer.BadParameter(f"{', '.join(sorted(unknown))} is not one of {', '.join(known)}")
-    return names
+    return list(dict.fromkeys(names))
+
+
+def _choose_cases(servers: str, cases: str) -> list[Case]:
+    known = [case for name in _choose(servers, list(SERVERS)) for case in list_cases(SERVERS[name])]
+    return [case for name in _choose(cases, CASES) for case in known if case.name == name]
 
 
 def main(
-    beside: Annotated[str, typer.Option(help="The commit whose entries are the other side.")] = "ce759504",
     servers: Annotated[str, typer.Option(help="How the site runs.")] = ",".join(SERVERS),
-    cases: Annotated[str, typer.Option(help="The cases, in their order.")] = ",".join(CASES),
-    once: Annotated[str, typer.Option(help="Cases that run only with the last server.")] = "",
-    seconds: Annotated[float, typer.Option(help="Of each overload.", min=1)] = 10,
-    database_seconds: Annotated[float, typer.Option(help="Of the cases query and leak.", min=1)] = 180,
-    rounds: Annotated[int, typer.Option(help="Of the throughput.", min=1)] = 9,
+    cases: Annotated[str, typer.Option(help="What happens to it.")] = ",".join(CASES),
+    sides: Annotated[str, typer.Option(help="What protects it.")] = ",".join(Side),
+    seconds: Annotated[float, typer.Option(help="Of each flood, crowd and healthy site.", min=5)] = 15,
     times: Annotated[int, typer.Option(help="How many failovers, and how many deploys.", min=1)] = 10,
+    parallel: Annotated[int, typer.Option(help="The most sites that run at once.", min=1)] = 15,
+    rate: Annotated[float, typer.Option(help="The most requests a second to those sites together.", min=1)] = 500,
+    seed: Annotated[int | None, typer.Option(help="Draw sites, in place of --servers and --cases.")] = None,
+    sites: Annotated[int, typer.Option(help="How many sites to draw.", min=1)] = 24,
+    packages: Annotated[Path, typer.Option(help="Where FastAPI and python-socketio are installed.")] = _PACKAGES,
 ) -> None:
-    """What customers get during an overload, beside another commit."""
+    """What customers get during an overload, with the scheduler, with the lanes and without protection."""
     assert isinstance(sys.stdout, io.TextIOWrapper)
     sys.stdout.reconfigure(line_buffering=True)
-    server_names = _choose(servers, list(SERVERS))
-    case_names = _choose(cases, CASES)
-    last_only = _choose(once, CASES) if once else []
-
-    async def measure() -> list[str]:
-        async with overload_cluster(beside) as web:
-            bench = OverloadBench(web, seconds, database_seconds, rounds, times)
-            for server in server_names:
-                async with web.serve(server):
-                    for case in case_names:
-                        if case not in last_only or server == server_names[-1]:
-                            await bench.measure(server, case)
-            return bench.missed
-
-    if missed := asyncio.run(measure()):
-        raise SystemExit(f"This checkout has missed the goal in: {'; '.join(missed)}")
+    chosen_sides = [Side(name) for name in _choose(sides, list(Side))]
+    chosen = _choose_cases(servers, cases) if seed is None else [draw_case(seed, number) for number in range(sites)]
+    waves = plan_waves(chosen, chosen_sides, parallel, rate)
+    if not waves:
+        raise typer.BadParameter("none of these cases runs with these servers and sides")
+    with tempfile.TemporaryDirectory(prefix="overload-") as directory:
+        room = Path(directory)
+        bench = OverloadBench(room, Programs(room / "lanes", packages.resolve()), seconds, times)
+        if Side.LANES in chosen_sides:
+            unpack_lanes(bench.programs.lanes)
+        try:
+            asyncio.run(_run_waves(bench, waves))
+        finally:
+            bench.print_table("fixed sites" if seed is None else f"sites of seed {seed}", chosen, chosen_sides)
+    if missed := [case.label for case in chosen if bench.has_missed(case)]:
+        raise SystemExit(f"The scheduler has missed the goal in: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":

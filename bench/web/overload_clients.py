@@ -1,123 +1,233 @@
-"""The ordinary customers and the heavy clients of `overload.py`.  Each request has a connection of its own."""
+"""The clients of `overload.py`.  Like browsers, they keep their connections, and close one to give up a request."""
 
 import asyncio
 import itertools
+import json
+import math
 import ssl
 import time
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import asdict, dataclass, field, replace
+from random import Random
 from typing import Final
 
+import aiohttp
+
+from bench.web.overload_traffic import Chatters, Clients, Page, Repeaters, Visitors, Work
 from chaos.entries import DOMAIN
+from flightmode.polling import Poll
 
-CUSTOMER_HOSTS: Final = range(10, 50)
-HEAVY_HOSTS: Final = range(50, 250)
-"""The last bytes of the clients' addresses in the lab's network."""
-_HEAVY_PAUSE_S: Final = 0.5
-"""A heavy client waits this long after a refusal.  It ignores Retry-After."""
+SERVED: Final = "200"
+OPEN: Final = "open"
+_USUAL_NETWORK: Final = "127.99.1"
+_ADDED_NETWORK: Final = "127.99.2"
+_RAMP_S: Final = 1.0
+"""Repeaters and chatters begin one after another, within this time."""
+_PAUSE_S: Final = 0.5
+"""A repeater waits this long after a refusal.  It ignores Retry-After."""
+_LONG_PATIENCE_S: Final = 120.0
+_MESSAGE_EVERY_S: Final = 5.0
+_SOCKETIO: Final = "/socket.io/?EIO=4&transport=polling"
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """The outcome of one request: its HTTP status, or the name of its error."""
+@dataclass(slots=True)
+class Request:
+    """A request, or a Socket.IO message and its echo."""
 
     began_s: float
-    took_s: float
-    outcome: str
-    body: str = ""
+    work: Work
+    is_added: bool
+    is_retry: bool = False
+    took_s: float = math.inf
+    outcome: str = OPEN
+    """The HTTP status, or what has happened instead."""
 
-    @property
-    def is_served(self) -> bool:
-        return self.outcome == "200"
+    def finish(self, outcome: str) -> None:
+        self.took_s = time.monotonic() - self.began_s
+        self.outcome = outcome
 
 
-@dataclass(frozen=True, slots=True)
-class Site:
-    """The entries of one side, as clients reach them."""
+@dataclass(slots=True)
+class LoadGenerator:
+    """Sends one entry its traffic.  With the same seed, visitors arrive at the same times and ask for the same."""
 
-    addresses: Sequence[str]
-    port: int
+    url: str
     trust: ssl.SSLContext
+    seed: str
+    _stack: AsyncExitStack
+    _group: asyncio.TaskGroup
+    requests: list[Request] = field(default_factory=list)
+    stall_ends_wall_s: float = 0.0
+    _sessions: dict[str, aiohttp.ClientSession] = field(default_factory=dict)
+    _tasks: list[asyncio.Task[None]] = field(default_factory=list)
 
-    async def get(self, path: str, host: int, entry: int, patience_s: float) -> Answer:
-        """Ask an entry for a page from the address that ends in `host`.  Hang up after `patience_s`."""
-        began_s = time.monotonic()
-        address = self.addresses[entry % len(self.addresses)]
-        try:
-            async with asyncio.timeout(patience_s):
-                head, _, body = (await self._exchange(path, host, address)).partition("\r\n\r\n")
-        except OSError as error:
-            return Answer(began_s, time.monotonic() - began_s, type(error).__name__)
-        return Answer(began_s, time.monotonic() - began_s, head[9:12] or "no answer", body)
+    def start(self, clients: Clients, *, is_added: bool) -> None:
+        match clients:
+            case Visitors():
+                self._spawn(self._arrive(clients, is_added))
+            case Repeaters():
+                for number in range(clients.clients):
+                    self._spawn(self._repeat(clients, number))
+            case Chatters():
+                for number in range(clients.clients):
+                    self._spawn(self._chat(clients, number))
 
-    async def _exchange(self, path: str, host: int, address: str) -> str:
-        source = f"{address.rpartition('.')[0]}.{host}"
-        reader, writer = await asyncio.open_connection(
-            address, self.port, ssl=self.trust, server_hostname=DOMAIN, local_addr=(source, 0)
-        )
-        try:
-            writer.write(f"GET {path} HTTP/1.1\r\nHost: {DOMAIN}\r\nConnection: close\r\n\r\n".encode())
-            return (await reader.read()).decode(errors="replace")
-        finally:
-            writer.transport.abort()
-
-
-@dataclass(frozen=True, slots=True)
-class HeavyLoad:
-    """Clients that each keep one request open.  In `path`, {number} and {word} differ from client to client."""
-
-    path: str
-    clients: int
-    addresses: int
-    repeats: bool = True
-    is_in_database: bool = False
-
-
-@asynccontextmanager
-async def ordinary_customers(site: Site, per_s: float, patience_s: float) -> AsyncIterator[list[Answer]]:
-    """Send requests during the block.  The list is complete after it.
-
-    They arrive at a fixed rate.  Customers who waited for their answers would send fewer requests during an
-    outage, and so hide it.
-    """
-    answers: list[Answer] = []
-
-    async def visit(number: int) -> None:
-        host = CUSTOMER_HOSTS[number % len(CUSTOMER_HOSTS)]
-        answers.append(await site.get(f"/products/{number % 100}", host, number, patience_s))
-
-    async def arrive(visits: asyncio.TaskGroup) -> None:
-        began_s = time.monotonic()
-        for number in itertools.count():
-            await asyncio.sleep(began_s + number / per_s - time.monotonic())
-            visits.create_task(visit(number))
-
-    async with asyncio.TaskGroup() as group:
-        arrivals = group.create_task(arrive(group))
-        yield answers
-        arrivals.cancel()
-
-
-@asynccontextmanager
-async def heavy_clients(site: Site, load: HeavyLoad, ramp_s: float) -> AsyncIterator[list[Answer]]:
-    """Keep up the load during the block.  Its clients begin one after another, within `ramp_s`."""
-    answers: list[Answer] = []
-
-    async def ask(number: int) -> None:
-        word = "".join(chr(ord("g") + int(digit)) for digit in str(number))
-        path = load.path.format(number=number, word=word)
-        await asyncio.sleep(ramp_s * number / load.clients)
-        while True:
-            answer = await site.get(path, HEAVY_HOSTS[number % load.addresses], number, patience_s=120)
-            answers.append(answer)
-            if not answer.is_served:
-                await asyncio.sleep(_HEAVY_PAUSE_S)
-            elif not load.repeats:
+    async def wait_for(self, requests: Sequence[Request]) -> None:
+        """Wait until these requests have ended.  Their clients' patience limits that."""
+        async for _ in Poll(_LONG_PATIENCE_S, 0.2):
+            if all(request.outcome != OPEN for request in requests):
                 return
 
-    async with asyncio.TaskGroup() as group:
-        clients = [group.create_task(ask(number)) for number in range(load.clients)]
-        yield answers
-        for client in clients:
-            client.cancel()
+    def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+
+    def _spawn(self, client: Coroutine[None, None, None]) -> None:
+        self._tasks.append(self._group.create_task(client))
+
+    async def _arrive(self, visitors: Visitors, is_added: bool) -> None:
+        random = Random(f"{self.seed}/{is_added}")
+        weights = [page.weight for page in visitors.pages]
+        due_s = time.monotonic()
+        while True:
+            due_s += random.expovariate(visitors.per_s)
+            await asyncio.sleep(due_s - time.monotonic())
+            [page] = random.choices(visitors.pages, weights)
+            session = self._get_session(random.randrange(visitors.addresses), is_added)
+            self._spawn(self._visit(visitors, session, page, Random(random.random()), is_added))
+
+    async def _visit(
+        self, visitors: Visitors, session: aiohttp.ClientSession, page: Page, random: Random, is_added: bool
+    ) -> None:
+        path = page.draw_path(random)
+        work = page.draw_work(random)
+        for attempt in range(visitors.attempts):
+            request = self._record(work, is_added=is_added, is_retry=attempt > 0)
+            await self._ask(session, page.method, path, request, visitors.patience_s)
+            if request.outcome == SERVED:
+                return
+            await asyncio.sleep(visitors.patience_s - request.took_s)
+
+    async def _repeat(self, repeaters: Repeaters, number: int) -> None:
+        random = Random(f"{self.seed}/{number}")
+        page = repeaters.page
+        await asyncio.sleep(_RAMP_S * number / repeaters.clients)
+        session = self._get_session(number % repeaters.addresses, is_added=True)
+        while True:
+            request = self._record(page.draw_work(random), is_added=True)
+            await self._ask(session, page.method, page.draw_path(random), request, _LONG_PATIENCE_S)
+            if request.outcome != SERVED:
+                await asyncio.sleep(_PAUSE_S)
+
+    async def _chat(self, chatters: Chatters, number: int) -> None:
+        """A visitor who is thrown out does not come back, so all later messages are lost."""
+        random = Random(f"{self.seed}/{number}")
+        await asyncio.sleep(_RAMP_S * number / chatters.clients)
+        chat = _Chat(self._get_session(number, is_added=True))
+        self._spawn(chat.poll(self._record(Work(), is_added=True)))
+        while True:
+            await asyncio.sleep(random.expovariate(1 / _MESSAGE_EVERY_S))
+            self._spawn(chat.send(self._record(Work(), is_added=True)))
+
+    def _record(self, work: Work, *, is_added: bool, is_retry: bool = False) -> Request:
+        work = replace(work, stall_ends_wall_s=self.stall_ends_wall_s)
+        self.requests.append(Request(time.monotonic(), work, is_added, is_retry))
+        return self.requests[-1]
+
+    async def _ask(
+        self, session: aiohttp.ClientSession, method: str, path: str, request: Request, patience_s: float
+    ) -> None:
+        headers = {"X-Work": json.dumps(asdict(request.work))}
+        body = b"item=1" if method == "POST" else None
+        try:
+            async with (
+                asyncio.timeout(patience_s),
+                session.request(method, path, headers=headers, data=body, server_hostname=DOMAIN) as response,
+            ):
+                await response.read()
+            request.finish(str(response.status))
+        except TimeoutError:
+            request.finish("left")
+        except aiohttp.ClientError as error:
+            request.finish(type(error).__name__)
+
+    def _get_session(self, host: int, is_added: bool) -> aiohttp.ClientSession:
+        """Return the connections of one client address."""
+        address = f"{_ADDED_NETWORK if is_added else _USUAL_NETWORK}.{host + 1}"
+        if address not in self._sessions:
+            connector = aiohttp.TCPConnector(ssl=self.trust, local_addr=(address, 0), limit=0)
+            session = aiohttp.ClientSession(
+                self.url, connector=connector, headers={"Host": DOMAIN}, timeout=aiohttp.ClientTimeout()
+            )
+            self._stack.push_async_callback(session.close)
+            self._sessions[address] = session
+        return self._sessions[address]
+
+
+class _Chat:
+    """One session of Socket.IO over Engine.IO's polling.  As in a browser, any failed request ends it."""
+
+    def __init__(self, session: aiohttp.ClientSession) -> None:
+        self._session = session
+        self._path = _SOCKETIO
+        self._numbers = itertools.count()
+        self._unechoed: dict[int, Request] = {}
+        self._has_joined = asyncio.Event()
+        self._one_post = asyncio.Lock()
+        self._is_thrown_out = False
+
+    async def poll(self, joining: Request) -> None:
+        with self._end_at_failure():
+            self._path += f"&sid={json.loads((await self._exchange('GET'))[1:])['sid']}"
+            await self._post("40")
+            while not self._is_thrown_out:
+                for packet in (await self._exchange("GET")).split("\x1e"):
+                    if packet == "2":
+                        await self._post("3")
+                    elif packet.startswith("40"):
+                        joining.finish(SERVED)
+                        self._has_joined.set()
+                    elif packet.startswith("42") and not self._is_thrown_out:
+                        self._unechoed.pop(json.loads(packet[2:])[1]).finish(SERVED)
+
+    async def send(self, message: Request) -> None:
+        number = next(self._numbers)
+        self._unechoed[number] = message
+        await self._has_joined.wait()
+        if self._is_thrown_out:
+            self._throw_out()
+            return
+        with self._end_at_failure():
+            await self._post(f'42["echo",{number}]')
+
+    async def _post(self, packet: str) -> None:
+        async with self._one_post:
+            await self._exchange("POST", packet)
+
+    async def _exchange(self, method: str, body: str | None = None) -> str:
+        async with self._session.request(method, self._path, data=body, server_hostname=DOMAIN) as response:
+            response.raise_for_status()
+            return await response.text()
+
+    @contextmanager
+    def _end_at_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except aiohttp.ClientError:
+            self._throw_out()
+
+    def _throw_out(self) -> None:
+        self._is_thrown_out = True
+        self._has_joined.set()
+        while self._unechoed:
+            self._unechoed.popitem()[1].finish("thrown out")
+
+
+@asynccontextmanager
+async def generate_load(url: str, trust: ssl.SSLContext, seed: str) -> AsyncIterator[LoadGenerator]:
+    """All clients hang up at the end of the block.  Their last requests stay OPEN."""
+    async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+        load = LoadGenerator(url, trust, seed, stack, tasks)
+        yield load
+        load.stop()

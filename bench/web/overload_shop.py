@@ -1,87 +1,67 @@
-"""The Django site of `overload.py`, with an ordinary page and one page for each kind of overload.
+"""The WSGI site of `overload.py`.  Each page does what the request's header X-Work says (`overload_traffic.Work`).
 
-The heavy pages are heavy only while the file SHOP_OVERLOAD exists.  Without that, the backlog of one case
-would keep two synchronous workers busy for minutes of the next.
+So the clients draw the pages' times, and all sides get the same ones.  An entry does not read that header.
 """
 
+import json
 import os
+import threading
 import time
-from pathlib import Path
+from collections.abc import Iterable, Iterator
+from typing import Final
+from wsgiref.types import StartResponse, WSGIEnvironment
 
-import psycopg
-from django.conf import settings
-from django.core.asgi import get_asgi_application
-from django.core.wsgi import get_wsgi_application
-from django.db import connection
-from django.http import HttpRequest, HttpResponse
-from django.urls import path
-from psycopg.conninfo import conninfo_to_dict
+from bench.web.overload_traffic import Work
 
-MACHINE = os.environ["SHOP_MACHINE"]
-CONNINFO = os.environ["SHOP_DATABASE"]
-OVERLOAD = Path(os.environ["SHOP_OVERLOAD"])
-LEAKED: list[psycopg.Connection] = []
-
-_options = conninfo_to_dict(CONNINFO)
-_database = {"ENGINE": "django.db.backends.postgresql", "NAME": _options.pop("dbname"), "OPTIONS": _options}
-settings.configure(SECRET_KEY="benchmark", ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__, DATABASES={"default": _database})
-wsgi = get_wsgi_application()
-asgi = get_asgi_application()
+BODY: Final = b"ok\n"
+_CHUNK_S: Final = 0.25
+_processor = threading.Lock()
+_thread = threading.local()
 
 
-def answer_at_once(request: HttpRequest) -> HttpResponse:
-    return HttpResponse(MACHINE)
+def parse_work(header: str | None) -> Work:
+    """A health check has no header, and does nothing."""
+    return Work(**json.loads(header or "{}"))
 
 
-def wait_briefly(request: HttpRequest, milliseconds: int) -> HttpResponse:
-    time.sleep(milliseconds / 1000)
-    return HttpResponse(MACHINE)
+def do_work(work: Work) -> None:
+    """Do all that comes before the response, except for the idle time."""
+    time.sleep(max(0.0, work.stall_ends_wall_s - time.time()) + work.wait_s)
+    if work.query_s is not None:
+        _run_query(work.query_s)
+    if work.compute_s:
+        with _processor:
+            time.sleep(work.compute_s)
+    burnt_s = time.thread_time() + work.burn_s
+    while time.thread_time() < burnt_s:
+        sum(number * number for number in range(10_000))
 
 
-def show_product(request: HttpRequest, number: int) -> HttpResponse:
-    """The ordinary page makes one query, and waits 20 ms for something else."""
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT name FROM products WHERE id = %s", [number])
-    time.sleep(0.02)
-    return HttpResponse(MACHINE)
+def stream_body(work: Work) -> Iterator[bytes]:
+    for _ in range(round(work.stream_s / _CHUNK_S)):
+        yield BODY
+        time.sleep(_CHUNK_S)
 
 
-def hold_thread(request: HttpRequest, seconds: float, name: str = "") -> HttpResponse:
-    ends_s = time.monotonic() + seconds
-    while time.monotonic() < ends_s and OVERLOAD.exists():
-        time.sleep(0.25)
-    return HttpResponse(MACHINE)
+def _run_query(seconds: float) -> None:
+    """Each thread keeps its connection to the proxy.  The import is late because most cases have no database."""
+    import psycopg
+
+    if not hasattr(_thread, "connection") or _thread.connection.closed:
+        _thread.connection = psycopg.connect(os.environ["SHOP_DATABASE"], autocommit=True)
+    if seconds:
+        _thread.connection.execute("SELECT count(*), pg_sleep(%s) FROM products", [seconds])
+    else:
+        _thread.connection.execute("SELECT name FROM products WHERE id = 1")
 
 
-def burn_cpu(request: HttpRequest) -> HttpResponse:
-    ends_s = time.thread_time() + 0.5
-    while time.thread_time() < ends_s and OVERLOAD.exists():
-        sum(number * number for number in range(200_000))
-    return HttpResponse(MACHINE)
-
-
-def run_slow_query(request: HttpRequest) -> HttpResponse:
-    if OVERLOAD.exists():
-        with connection.cursor() as cursor:
-            cursor.execute("SELECT count(*), pg_sleep(30) FROM products")
-    return HttpResponse(MACHINE)
-
-
-def leak_transaction(request: HttpRequest) -> HttpResponse:
-    if OVERLOAD.exists():
-        LEAKED.append(leaked := psycopg.connect(CONNINFO))
-        leaked.execute("SELECT count(*) FROM products")
-    return HttpResponse(MACHINE)
-
-
-urlpatterns = [
-    path("health", answer_at_once),
-    path("hot/<int:milliseconds>", wait_briefly),
-    path("products/<int:number>", show_product),
-    path("archive/<str:name>", hold_thread, {"seconds": 4}),
-    path("pay/<str:name>", hold_thread, {"seconds": 25}),
-    path("report/acme/<str:name>", hold_thread, {"seconds": 3}),
-    path("thumbnail", burn_cpu),
-    path("search", run_slow_query),
-    path("leak", leak_transaction),
-]
+def wsgi(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+    work = parse_work(environ.get("HTTP_X_WORK"))
+    environ["wsgi.input"].read()
+    time.sleep(work.idle_s)
+    do_work(work)
+    if work.stream_s:
+        start_response("200 OK", [])
+        return stream_body(work)
+    start_response("200 OK", [("Content-Length", str(len(BODY)))])
+    return [BODY]

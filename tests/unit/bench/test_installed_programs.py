@@ -32,6 +32,8 @@ need() { echo "$@"; }
 need_conda() { echo "$@"; }
 need_all() { :; }
 need_image() { :; }
+need_node_driver() { echo node-pg; }
+need_overload_servers() { echo fastapi; }
 with_the_tree() { :; }
 as_tester() { :; }
 verb_bench "$@"
@@ -47,6 +49,9 @@ verb_bench "$@"
         ("tests/browser.py", "browser"),
         ("tests/hosts/machines.py", "hosts"),
         ("bench/databases/major_upgrade.py", "postgresql=18"),
+        ("bench/web/overload_servers.py", "node"),
+        ("bench/web/overload_servers.py", "fastapi"),
+        ("bench/web/overload_cluster.py", "node-pg"),
     ],
 )
 def test_a_bench_gets_the_program_that_one_of_its_modules_starts(starter: str, program: str) -> None:
