@@ -1,7 +1,7 @@
 """The part of the build that depends on the machine.  pyproject.toml has the rest.
 
-On Linux with a current Rust, the wheel gets the proxy as its extension module, and the fence as a program of
-its own.  Elsewhere it gets neither, which is enough for the operator's commands.  Every wheel holds
+On Linux with a current Rust, the wheel gets the proxy as its extension module, and the programs of rust/.
+Elsewhere it gets none of them, which is enough for the operator's commands.  Every wheel holds
 the Rust sources, so that `flightmode provision` can have a host compile them.
 """
 
@@ -71,6 +71,7 @@ def compiled() -> list[RustExtension]:
     return [
         RustBin("flightmode-fence", "rust/fence/Cargo.toml", **options),
         RustBin("flightmode-wal", "rust/wal/Cargo.toml", **options),
+        RustBin("flightmode-scheduler", "rust/scheduler/Cargo.toml", **options),
         RustExtension("flightmode._native", "rust/py/Cargo.toml", debug=False, args=arguments),
     ]
 

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from flightmode import version
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS
 from flightmode.provision.release.read_installed_source import hash_files
 from hosts.calm_release import stretch_times
 from hosts.commands import HostsFailed, run
@@ -66,7 +66,7 @@ def _files(stamp: str) -> dict[str, bytes]:
             if path.suffix not in (".pyc", ".so"):
                 files[str(path.relative_to(CHECKOUT))] = path.read_bytes()
     extension = next((CHECKOUT / "flightmode").glob("_native*.so"), None)
-    programs = {f"bin/{name}": Path(sysconfig.get_path("scripts"), name) for name in (FENCE, WAL)}
+    programs = {f"bin/{name}": Path(sysconfig.get_path("scripts"), name) for name in PROGRAMS}
     if extension is None or not all(path.exists() for path in programs.values()):
         raise HostsFailed(f"{CHECKOUT} has no built extension or programs: run ./dev setup")
     return files | {name: path.read_bytes() for name, path in {_EXTENSION: extension, **programs}.items()}

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS
 from flightmode.provision.release.published_wheel import name_wheel
 from flightmode.provision.release.wheel_format import EXTENSION_IN_WHEEL, pack_wheel, unpack_wheel
 from hosts.installation import CHECKOUT
@@ -85,7 +85,7 @@ def pack_compiled_wheel(pure: Path) -> None:
     """Write a manylinux wheel beside the pure one, with the checkout's binaries.  A real build takes minutes."""
     version, files = pure.name.split("-")[1], dict(unpack_wheel(pure.read_bytes()))
     files[EXTENSION_IN_WHEEL] = next(CHECKOUT.glob("flightmode/_native*.so")).read_bytes()
-    for name in (FENCE, WAL):
+    for name in PROGRAMS:
         files[f"flightmode-{version}.data/scripts/{name}"] = Path(sysconfig.get_path("scripts"), name).read_bytes()
     pure.with_name(name_wheel(version, platform.machine())).write_bytes(pack_wheel(version, files))
 

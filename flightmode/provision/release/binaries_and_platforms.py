@@ -9,10 +9,10 @@ from typing import Self
 
 from flightmode.provision.packages.supported_distros import SYSTEMS
 
-EXTENSION, FENCE, WAL = "lib_native.so", "flightmode-fence", "flightmode-wal"
-"""The names that cargo gives them."""
-OUTPUTS = (EXTENSION, FENCE, WAL)
-"""In the order of the fields of `Binaries`."""
+PROGRAMS = ("flightmode-fence", "flightmode-wal", "flightmode-scheduler")
+"""Each is a package of the cargo workspace.  setup.py and requirements/needs.sh name them too."""
+OUTPUTS = ("lib_native.so", *PROGRAMS)
+"""The files that cargo writes: the proxy's extension module, and the programs."""
 
 _PROCESSORS = {"x86_64": (62, b"/lib64/ld-linux-x86-64.so.2"), "aarch64": (183, b"/lib/ld-linux-aarch64.so.1")}
 """The `e_machine` of an ELF header (elf(5)), and the path of the dynamic loader."""
@@ -45,11 +45,22 @@ KINDS = tuple(HostPlatform(version, machine) for version in SYSTEMS for machine 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Binaries:
-    """The proxy's extension module, the fence and `flightmode-wal`."""
+    """The proxy's extension module, and the programs."""
 
     extension: bytes
-    fence: bytes
-    wal: bytes
+    programs: tuple[bytes, ...]
+    """In the order of `PROGRAMS`."""
+
+    @classmethod
+    def from_outputs(cls, files: Mapping[str, bytes]) -> Self:
+        """Take them from files that have cargo's names.  Raises KeyError."""
+        extension, *programs = (files[name] for name in OUTPUTS)
+        return cls(extension, tuple(programs))
+
+    @property
+    def outputs(self) -> dict[str, bytes]:
+        """The reverse of `from_outputs`."""
+        return dict(zip(OUTPUTS, (self.extension, *self.programs), strict=True))
 
     def can_run_on(self, kind: HostPlatform) -> bool:
         """Whether such a host can run them all.
@@ -58,23 +69,22 @@ class Binaries:
         with musl, on NixOS, or with a newer glibc than the host's.
         """
         machine, loader = _PROCESSORS[kind.machine]
-        for content in (self.extension, self.fence, self.wal):
+        for content in (self.extension, *self.programs):
             if content[:4] != b"\x7fELF" or int.from_bytes(content[18:20], "little") != machine:
                 return False
             needed = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", content)]
             if not needed or max(needed) > kind.glibc_version:
                 return False
-        return all(b"\0" + loader + b"\0" in program for program in (self.fence, self.wal))
+        return all(b"\0" + loader + b"\0" in program for program in self.programs)
 
     def to_tar(self) -> bytes:
         """Return a tar archive of them."""
-        return tar({EXTENSION: self.extension, FENCE: self.fence, WAL: self.wal})
+        return tar(self.outputs)
 
     @classmethod
     def from_tar(cls, archive: bytes) -> Self:
         """The reverse of `to_tar`."""
-        files = untar(archive)
-        return cls(*(files[name] for name in OUTPUTS))
+        return cls.from_outputs(untar(archive))
 
 
 def tar(files: Mapping[str, bytes]) -> bytes:

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import RequestWrong, StepFailed
-from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform
+from flightmode.provision.release.binaries_and_platforms import OUTPUTS, PROGRAMS, Binaries, HostPlatform
 from flightmode.provision.release.local_rust import has_current_rust
 from flightmode.provision.release.read_installed_source import Files, read_cargo_workspace
 
@@ -28,7 +28,7 @@ def chosen_profile() -> str:
 
 def cargo_argv(profile: str) -> list[str]:
     """Return the command that compiles all parts, in the workspace's directory."""
-    packages = ["--package", "flightmode-py", "--package", "flightmode-fence", "--package", "flightmode-wal"]
+    packages = [word for name in ("flightmode-py", *PROGRAMS) for word in ("--package", name)]
     return ["cargo", "build", "--locked", "--profile", profile, "--target-dir", "target", *packages]
 
 
@@ -65,7 +65,7 @@ def compile_locally(checkout: Path, sources: Files, profile: str) -> Binaries:
     if read_cargo_workspace(checkout) != sources:
         raise StepFailed(f"the Rust sources in {checkout} changed while cargo compiled them")
     try:
-        return Binaries(*(path.read_bytes() for path in outputs))
+        return Binaries.from_outputs({path.name: path.read_bytes() for path in outputs})
     except FileNotFoundError as missing:
         raise StepFailed(
             f"cargo succeeded, but did not write {missing.filename}. Unset CARGO_BUILD_TARGET and "

@@ -13,6 +13,7 @@ from flightmode.model.hosts.durable_shell import (
 from flightmode.model.hosts.host_process_releases import AGAIN, CURRENT, RELEASES
 from flightmode.program_files import render_program
 from flightmode.provision.facts.host_facts import COMPLETE
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS
 from flightmode.provision.release.interpreter import ARCHIVE
 from flightmode.provision.release.package_lock import PYTHON
 from flightmode.shell_template import sh
@@ -61,6 +62,7 @@ def _render_unpack_script(release: str) -> str:
         again=AGAIN,
         interpreter=ARCHIVE,
         python=PYTHON,
+        programs=list(PROGRAMS),
         flush_removed_mark=render_flush_directories('"$1"'),
         flush_home=render_flush('"$home"'),
         mark_as_complete=render_durable_write(":", f'"$home"/{COMPLETE}'),

@@ -26,8 +26,7 @@ if ! whole "$home"; then
     PIP_CONFIG_FILE=/dev/null "$home/bin/pip" install --isolated --quiet --no-index \
         --no-cache-dir --disable-pip-version-check --pre --find-links "$0" flightmode
     "$home/bin/python3" -I -c "import flightmode._native"
-    "$home/bin/flightmode-fence" --version >/dev/null
-    "$home/bin/flightmode-wal" --help >/dev/null
+    for program in @programs@; do "$home/bin/$program" --help >/dev/null; done
     @flush_home:raw@
     @mark_as_complete:raw@
 fi

@@ -31,7 +31,7 @@ def name_wheel(version: str, machine: str) -> str:
 
 def compute_pin(binaries: Binaries) -> str:
     """Return the hash by which the other wheels of a build know these binaries."""
-    parts = (binaries.extension, binaries.fence, binaries.wal)
+    parts = binaries.outputs.values()
     return hashlib.sha256(b"".join(hashlib.sha256(each).digest() for each in parts)).hexdigest()
 
 

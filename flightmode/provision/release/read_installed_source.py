@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from flightmode import version
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS, Binaries
 
 Files = Mapping[str, bytes]
 """Contents by relative path."""
@@ -121,8 +121,8 @@ def _find_installed_program(package: Path, installed: Distribution, name: str) -
 
 
 def _find_installed_binaries(package: Path, installed: Distribution) -> Binaries | None:
-    fence, wal = (_find_installed_program(package, installed, name) for name in (FENCE, WAL))
+    programs = [path for name in PROGRAMS if (path := _find_installed_program(package, installed, name))]
     extensions = sorted(package.glob("_native*.so"))
-    if fence is None or wal is None or not extensions:
+    if len(programs) < len(PROGRAMS) or not extensions:
         return None
-    return Binaries(extensions[0].read_bytes(), fence.read_bytes(), wal.read_bytes())
+    return Binaries(extensions[0].read_bytes(), tuple(path.read_bytes() for path in programs))

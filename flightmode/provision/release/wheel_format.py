@@ -8,7 +8,7 @@ import lzma
 import zipfile
 import zlib
 
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS, Binaries
 from flightmode.provision.release.read_installed_source import Files
 
 EXTENSION_IN_WHEEL = "flightmode/_native.abi3.so"
@@ -62,9 +62,9 @@ def unpack_wheel(wheel: bytes) -> Files:
 def extract_binaries(files: Files) -> Binaries:
     """Return the compiled files of a wheel.  Raises ValueError, like `unpack_wheel`."""
     programs = {name.partition(_SCRIPTS)[2]: content for name, content in files.items()}
-    if EXTENSION_IN_WHEEL not in files or not programs.keys() >= {FENCE, WAL}:
+    if EXTENSION_IN_WHEEL not in files or not programs.keys() >= set(PROGRAMS):
         raise ValueError("lacks the compiled proxy and fence")
-    return Binaries(files[EXTENSION_IN_WHEEL], programs[FENCE], programs[WAL])
+    return Binaries(files[EXTENSION_IN_WHEEL], tuple(programs[name] for name in PROGRAMS))
 
 
 def _hash_for_record(content: bytes) -> str:

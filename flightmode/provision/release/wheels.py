@@ -17,7 +17,7 @@ from flightmode.errors import RequestWrong, StepFailed
 from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.packages.supported_distros import SYSTEMS
 from flightmode.provision.release import cache
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries, HostPlatform, tar, untar
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS, Binaries, HostPlatform, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
 from flightmode.provision.release.download_dependency_wheels import download_wheels, list_lock_mismatches
 from flightmode.provision.release.interpreter import ARCHIVE, Interpreter, choose_interpreters, fetch_interpreter
@@ -162,7 +162,7 @@ def _read_prebuilt_binaries(wheel: Path, source: ReleaseSource) -> Binaries:
 def _build_wheel(source: ReleaseSource, binaries: Binaries, machine: str) -> Files:
     """Return Flightmode's wheel under its file name."""
     stem, tag = f"flightmode-{source.version}", f"cp314-abi3-linux_{machine}"
-    programs = {f"{stem}.data/scripts/{FENCE}": binaries.fence, f"{stem}.data/scripts/{WAL}": binaries.wal}
+    programs = {f"{stem}.data/scripts/{name}": binaries.outputs[name] for name in PROGRAMS}
     header = f"Wheel-Version: 1.0\nGenerator: flightmode\nRoot-Is-Purelib: false\nTag: {tag}\n"
     files = {**source.package, EXTENSION_IN_WHEEL: binaries.extension, **programs}
     for name, content in {**source.about, "WHEEL": header.encode()}.items():

@@ -4,7 +4,7 @@ import hashlib
 import zipfile
 from pathlib import Path
 
-from flightmode.provision.release.binaries_and_platforms import Binaries, HostPlatform
+from flightmode.provision.release.binaries_and_platforms import OUTPUTS, Binaries, HostPlatform
 from flightmode.provision.release.package_lock import LOCK
 from flightmode.provision.release.read_installed_source import ReleaseSource
 
@@ -20,7 +20,7 @@ def elf(machine: int = 62, needs: str = "GLIBC_2.34", loader: str = "") -> bytes
 
 
 def binaries(machine: int = 62, needs: str = "GLIBC_2.34") -> Binaries:
-    return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence", elf(machine, needs) + b"wal")
+    return Binaries.from_outputs({name: elf(machine, needs) + name.encode() for name in OUTPUTS})
 
 
 def source(code: str = "", rust: str = "", compiled: Binaries | None = None, lock: str = "") -> ReleaseSource:

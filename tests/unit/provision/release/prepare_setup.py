@@ -67,8 +67,7 @@ class Host:
         self.facts += f"MemAvailable: {2 * JOB_MB + 1}\nSwapFree: 0\n"
         made = binaries(62 if machine == "x86_64" else 183)
         files = {f"bin/{name}": f"#!/bin/sh\n{text}\n".encode() for name, text in PROGRAMS.items()}
-        files |= {"made/lib_native.so": made.extension, "made/flightmode-fence": made.fence}
-        files["made/flightmode-wal"] = made.wal
+        files |= {f"made/{name}": content for name, content in made.outputs.items()}
         for name, content in files.items():
             (here / name).parent.mkdir(parents=True, exist_ok=True)
             (here / name).write_bytes(content)

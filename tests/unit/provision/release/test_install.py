@@ -40,8 +40,9 @@ while [ "$1" != --find-links ]; do shift; done
 ls "$2/a.whl" >/dev/null || exit 1
 [ -z "$CUT" ] || exit 1
 echo code > "$(dirname "$0")/../flightmode"
-[ "$LACKS" = fence ] || ln -s /bin/true "$(dirname "$0")/flightmode-fence"
-[ "$LACKS" = wal ] || ln -s /bin/true "$(dirname "$0")/flightmode-wal"
+for name in fence wal scheduler; do
+    [ "$LACKS" = $name ] || ln -s /bin/true "$(dirname "$0")/flightmode-$name"
+done
 """
 SYNC = """#!/bin/sh
 [ "$1" != -f ] || shift
@@ -123,8 +124,8 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
     assert renamed.endswith(f" {RELEASE} current "), renamed
 
 
-@pytest.mark.parametrize("part", ["bytecode", "flightmode._native", "fence", "wal"])
-def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(host: Host, part: str) -> None:
+@pytest.mark.parametrize("part", ["bytecode", "flightmode._native", "fence", "wal", "scheduler"])
+def test_a_release_with_a_part_that_does_not_run_is_never_current(host: Host, part: str) -> None:
     assert host.installs("before") == 0
     assert host.installs(LACKS=part) != 0
     assert host.current == "before"

@@ -269,9 +269,8 @@ async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc
 ) -> None:
     hosts = {"wit": Host(tmp_path / "wit"), "ams": Host(tmp_path / "ams", debian="13")}
     newer, release = binaries(needs="GLIBC_2.39"), release_from_source(source())
-    (tmp_path / "ams/made/lib_native.so").write_bytes(newer.extension)
-    (tmp_path / "ams/made/flightmode-fence").write_bytes(newer.fence)
-    (tmp_path / "ams/made/flightmode-wal").write_bytes(newer.wal)
+    for name, content in newer.outputs.items():
+        (tmp_path / "ams/made" / name).write_bytes(content)
     await prepare_all(release, hosts, print)
     assert release.binaries_for(TRIXIE, HostRole.DATABASE) == newer
     assert release.binaries_for(INTEL, HostRole.WITNESS) == binaries()

@@ -19,7 +19,7 @@ from aiohttp.test_utils import RawTestServer
 from flightmode.errors import WheelRefused
 from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.desired.desired_state import HostRole
-from flightmode.provision.release.binaries_and_platforms import FENCE, WAL, Binaries
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS, Binaries
 from flightmode.provision.release.compile_on_host import LOOK
 from flightmode.provision.release.published_wheel import compute_pin, fetch_binaries, locate_wheel, name_wheel
 from flightmode.provision.release.read_installed_source import ReleaseSource, read_source
@@ -32,7 +32,7 @@ from tests.unit.provision.release.prepare_setup import Host, poll_often, prepare
 VERSION = source().version
 STEM = f"flightmode-{VERSION}"
 PURE, FOR_INTEL, FOR_ARM = f"{STEM}-py3-none-any.whl", name_wheel(VERSION, "x86_64"), name_wheel(VERSION, "aarch64")
-PLANTED = replace(binaries(), wal=binaries().wal + b"more")
+PLANTED = replace(binaries(), programs=(*binaries().programs[:-1], binaries().programs[-1] + b"more"))
 
 
 def build(compiled: Binaries | None, changed: dict[str, bytes] | None = None) -> bytes:
@@ -41,7 +41,7 @@ def build(compiled: Binaries | None, changed: dict[str, bytes] | None = None) ->
     files = {**source().package, **(changed or {}), **{f"{STEM}.dist-info/{name}": about[name] for name in about}}
     if compiled:
         files[EXTENSION_IN_WHEEL] = compiled.extension
-        files |= {f"{STEM}.data/scripts/{FENCE}": compiled.fence, f"{STEM}.data/scripts/{WAL}": compiled.wal}
+        files |= {f"{STEM}.data/scripts/{name}": compiled.outputs[name] for name in PROGRAMS}
     return pack_wheel(VERSION, files)
 
 

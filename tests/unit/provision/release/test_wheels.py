@@ -1,6 +1,7 @@
 """Which binaries fit a host, and the wheel that it gets."""
 
 import os
+import shutil
 import subprocess
 import sys
 from dataclasses import replace
@@ -10,17 +11,15 @@ from pathlib import Path
 import pytest
 
 from flightmode import _native
-from flightmode.daemon.fence_launcher import find_fence_binary
 from flightmode.errors import RequestWrong, StepFailed
 from flightmode.provision.desired.desired_state import HostRole
 from flightmode.provision.release import cache
-from flightmode.provision.release.binaries_and_platforms import Binaries, untar
+from flightmode.provision.release.binaries_and_platforms import PROGRAMS, Binaries, untar
 from flightmode.provision.release.cargo import PROFILE
 from flightmode.provision.release.read_installed_source import read_source
 from flightmode.provision.release.wheel_format import pack_wheel
 from flightmode.provision.release.wheels import READY, release_from_source
 from flightmode.version import version_with_commit
-from flightmode.witness_wal.fetch import find_program
 from tests.operator_machine import ROOT
 from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, elf, source
 
@@ -32,15 +31,18 @@ def test_binaries_fit_hosts_with_their_processor_and_their_glibc() -> None:
     assert fits(binaries()) == [True, True, False]
     assert fits(binaries(183)) == [False, False, True]
     assert fits(binaries(needs="GLIBC_2.39")) == [False, True, False]
-    assert fits(Binaries(elf(needs="GLIBC_2.42"), elf(), elf())) == [False] * 3
+    assert fits(replace(binaries(), extension=elf(needs="GLIBC_2.42"))) == [False] * 3
     on_nixos = elf(loader="/nix/store/abc-glibc/lib64/ld-linux-x86-64.so.2")
     with_musl = elf().replace(b"GLIBC", b"other")
     for wrong in (on_nixos, with_musl, b"\xcf\xfa\xed\xfe" + elf()[4:], b""):
-        assert fits(Binaries(elf(), wrong, elf())) == fits(Binaries(elf(), elf(), wrong)) == [False] * 3
+        for name in PROGRAMS:
+            assert fits(Binaries.from_outputs({**binaries().outputs, name: wrong})) == [False] * 3
 
 
 def test_the_real_binaries_fit_this_processor_and_no_other() -> None:
-    real = Binaries(*(path.read_bytes() for path in (Path(_native.__file__), find_fence_binary(), find_program())))
+    places = os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"]))
+    programs = (Path(shutil.which(name, path=places) or name).read_bytes() for name in PROGRAMS)
+    real = Binaries(Path(_native.__file__).read_bytes(), tuple(programs))
     fitting = [name for name in ("x86_64", "aarch64") if real.can_run_on(replace(TRIXIE, machine=name))]
     assert fitting == [os.uname().machine]
 
@@ -62,8 +64,7 @@ def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_pat
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-index", "--target", str(site)]
     subprocess.run([*pip, str(wheel)], check=True)
     wheel.unlink()
-    assert os.access(site / "bin" / "flightmode-fence", os.X_OK)
-    assert os.access(site / "bin" / "flightmode-wal", os.X_OK)
+    assert [name for name in PROGRAMS if not os.access(site / "bin" / name, os.X_OK)] == []
     (about,) = site.glob("*.dist-info")
     assert read_source(site / "flightmode", distribution("pip").at(about)) == mine
 
