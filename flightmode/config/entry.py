@@ -126,16 +126,16 @@ class Entry(Section):
         "at an entry. The entry takes 10,000 connections in all. 0 turns the cap off.",
     )
     overload_protection: bool = Field(
-        default=False,
-        description="Whether the entry queues requests, so that one client or one page can't occupy "
-        "all threads of the application. `init --domain` turns it on.",
+        default=True,
+        description="Whether the entry learns how many requests the application can run at once, and "
+        "shares them fairly among pages and clients.",
     )
     app_threads: int | None = Field(
         default=None,
         ge=1,
         le=10000,
-        description="For `overload_protection`: how many requests the application runs at once on one "
-        "machine. Default: workers times threads, if `app.command` gives them to gunicorn.",
+        description="For `overload_protection`: the most requests that the application may run at once on one "
+        "machine. Default: only the learnt limit applies.",
     )
     http_port: int = Field(default=80, ge=1, le=65535, description="The public port that redirects to HTTPS.")
     https_port: int = Field(default=443, ge=1, le=65535, description="The public port for HTTPS.")

@@ -58,7 +58,6 @@ They are not comments in the scripts: a changed unit restarts its service, and m
 
 NOT_READ = {
     "config/app.py": "a message",
-    "config/derived/app_threads.py": "a regular expression",
     "config/rules/app_rules.py": "a message",
     "config/text/settings_reference.py": "an example",
     "decide/major_upgrade/follower.py": "a message",

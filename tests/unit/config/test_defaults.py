@@ -30,7 +30,7 @@ def list_differences(first: Mapping[str, Any], second: Mapping[str, Any], prefix
     ("options", "differences"),
     [
         ((), set()),
-        ((*PUBLIC_NODES, "--domain", "shop.example.org"), {"entry.domains", "entry.overload_protection"}),
+        ((*PUBLIC_NODES, "--domain", "shop.example.org"), {"entry.domains"}),
     ],
 )
 def test_init_writes_no_behaviour_that_a_short_file_lacks(
@@ -48,6 +48,7 @@ def test_the_file_of_the_first_release_gets_the_safe_behaviour() -> None:
     assert policy_of(config).wait_for_witness
     assert (config.api.token, config.api.public_status) == (False, False)
     assert config.alerts.rollback == "always"
+    assert config.entry.overload_protection
     assert config.postgres.tune
 
 

@@ -85,7 +85,7 @@ def build_entry_table(options: SiteOptions) -> dict[str, Any]:
         raise RequestWrong("--dns needs --domain", hint="flightmode init --help")
     if not options.domains:
         return {}
-    entry: dict[str, Any] = {"domains": options.domains, "overload_protection": True}
+    entry: dict[str, Any] = {"domains": options.domains}
     if options.dns_provider:
         zones = options.dns_zones or _guess_dns_zones(options.domains)
         entry["dns"] = {"provider": options.dns_provider, "zones": zones}

@@ -8,10 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.config.derived.app_threads import count_app_threads
 from flightmode.errors import AppProgramMissing, DjangoSettingsMissing, ProjectUnfit
 from flightmode.model.app.image_release import IMAGE_COMMAND
-from flightmode.model.text.plural import format_count
 from flightmode.parts.app.machines.provision.environment import read_app_secrets
 from flightmode.parts.app.project.draft.choose_dockerfile import read_image, require_dockerfile
 from flightmode.parts.app.project.draft.declared_images import DeclaredImage
@@ -80,12 +78,6 @@ def _find_warnings(config: Config, project: ProjectFiles, home: Path) -> Iterato
         )
     yield from _warn_of_unreadable_files(draft)
     yield from draft.gaps
-    threads = count_app_threads(config) if config.entry.overload_protection and not config.entry.app_threads else None
-    if threads and project.has_file("gunicorn.conf.py"):
-        yield (
-            f"By app.command, the entry lets the application run {format_count(threads, 'request')} at once, but "
-            "gunicorn.conf.py may change that number. Write the real one as app_threads into [entry]."
-        )
     yield from _list_unstarted_work(config, draft)
     is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
     if draft.lacks_frontend and not is_built:

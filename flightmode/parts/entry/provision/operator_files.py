@@ -18,7 +18,6 @@ from flightmode.parts.entry.certificates.provision import (
 from flightmode.parts.entry.dns.provision import list_provider_warnings, read_dns_credentials
 from flightmode.parts.entry.floating.provision import read_hook_files
 from flightmode.parts.entry.haproxy.provision.files import collect_peer_certificate, read_maintenance_page
-from flightmode.parts.entry.haproxy.provision.lanes_warnings import list_overload_warnings
 from flightmode.pki.revoked_serials import REVOKED, read_serials
 from flightmode.provision.desired.desired_state import HostBundle
 
@@ -72,7 +71,6 @@ def find_file_problems(config: Config, home: Path) -> Iterator[FlightmodeError]:
 
 def list_warnings(config: Config, home: Path) -> Iterator[tuple[str, str]]:
     """Yield each warning and its hint, for files without problems."""
-    yield from list_overload_warnings(config)
     yield from list_provider_warnings(config)
     yield from list_certificate_warnings(config, home)
 

@@ -206,5 +206,5 @@ def test_no_service_reads_a_key_that_restarts_nothing() -> None:
     )
     files = (each for each in root.rglob("*.py") if not of_commands.search(str(each.relative_to(root))))
     readers = sorted((each.name, found[0]) for each in files if (found := reads.search(each.read_text())))
-    # `provision` writes the number of threads into the entry's own file, and the eviction into the cache's.
-    assert readers == [("app_threads.py", ".app.environment"), ("cache_eviction.py", ".app.environment")]
+    # `provision` writes the eviction into the cache's own file.
+    assert readers == [("cache_eviction.py", ".app.environment")]

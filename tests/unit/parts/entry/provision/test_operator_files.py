@@ -168,22 +168,3 @@ def test_nodes_trust_the_old_and_the_new_private_certificate_and_get_no_key(site
     assert bundle(site, "wit").files["secrets/entry-ca"] == extract_certificates(old.decode())
     write_private(path, new)
     assert bundle(site, "wit").files["secrets/entry-ca"] == extract_certificates((old + new).decode())
-
-
-@pytest.mark.parametrize(
-    ("threads", "warnings"), [("", ["can't protect"]), ("app_threads = 2", ["runs only"]), ("app_threads = 50", [])]
-)
-def test_check_says_where_the_overload_protection_falls_short(
-    site: Path, capsys: pytest.CaptureFixture[str], threads: str, warnings: list[str]
-) -> None:
-    document = tomlkit.parse(site.read_text())
-    document["entry"] = {
-        "domains": [DOMAIN],
-        "certificate": "own",
-        "overload_protection": True,
-        **tomlkit.parse(threads),
-    }
-    site.write_text(tomlkit.dumps(document))
-    ran = flightmode(capsys, "check", "--config", site)
-    assert ran.status == 0
-    assert [words for words in ("can't protect", "runs only") if words in ran.out] == warnings
