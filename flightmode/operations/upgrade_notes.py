@@ -45,6 +45,9 @@ CONDITIONS: Final[Mapping[str, Callable[[Config], bool]]] = {
     "entry": lambda config: bool(config.entry.domains),
     "no_backups": lambda config: config.backup.kind is None and config.backup.required,
     "no_first_aid_key": lambda config: "first_aid" not in config.alerts.model_fields_set,
+    "no_overload_protection_key": lambda config: (
+        bool(config.entry.domains) and "overload_protection" not in config.entry.model_fields_set
+    ),
     "no_public_status_key": lambda config: "public_status" not in config.api.model_fields_set,
     "no_rollback_key": lambda config: (
         bool(config.app.command and config.entry.domains) and "rollback" not in config.alerts.model_fields_set

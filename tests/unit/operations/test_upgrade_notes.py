@@ -67,7 +67,8 @@ def test_a_release_that_was_built_without_its_tag_counts_as_that_release() -> No
     ("more", "changed"),
     [
         ("[cache]\nmemory_mb = 64", {"cache"}),
-        (f'{ENTRY}[app]\ncommand = "serve"', {"entry", "no_rollback_key", "app"}),
+        (f'{ENTRY}[app]\ncommand = "serve"', {"entry", "no_overload_protection_key", "no_rollback_key", "app"}),
+        (f"{ENTRY}overload_protection = false", {"entry"}),
         ("[api]\ntoken = true\npublic_status = true", {"no_token_key", "no_public_status_key"}),
         ("[witness]\nwait_in_solo = false\n[postgres]\ntune = false", {"no_wait_in_solo_key", "no_tune_key"}),
         ('[backup]\nrequired = false\n[alerts]\nfirst_aid = "never"', {"no_backups", "no_first_aid_key"}),
