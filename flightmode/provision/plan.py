@@ -13,6 +13,7 @@ from flightmode.model.app.app_paths import STAGING
 from flightmode.model.app.app_paths import USER as APP_USER
 from flightmode.model.cluster.etcd_start import GUARD_DIR
 from flightmode.model.hosts.host_process_releases import CURRENT
+from flightmode.model.web import scheduler
 from flightmode.model.web.entry_controller_settings import CONTROLLER
 from flightmode.model.web.entry_controller_settings import USER as ENTRY_USER
 from flightmode.pki.passwords import HEARTBEAT_KEY
@@ -433,7 +434,7 @@ def _list_units_to_restart(wanted: DesiredHost, facts: HostFacts, changed: set[s
     names |= list_units_using_removed(wanted, facts)
     names |= {
         name
-        for name in (AGENT, STEWARD, PROXY, CONTROLLER, *WAL_UNITS)
+        for name in (AGENT, STEWARD, PROXY, CONTROLLER, scheduler.UNIT, *WAL_UNITS)
         if facts.release != release or _is_unit_older_than_file(name, CURRENT, facts)
     }
     # A restart can leave an old release running, however recently the process started.

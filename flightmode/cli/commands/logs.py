@@ -59,7 +59,7 @@ def logs(
     postgres: Annotated[bool, _make_flag("postgres", "PostgreSQL")] = False,
     fence: Annotated[bool, _make_flag("fence", "the fence")] = False,
     steward: Annotated[bool, _make_flag("steward", "the steward")] = False,
-    entry: Annotated[bool, _make_flag("entry", "HAProxy, nginx and the controller")] = False,
+    entry: Annotated[bool, _make_flag("entry", "HAProxy, nginx, scheduler and controller")] = False,
     access: Annotated[bool, _make_flag("access", "requests to the web entries")] = False,
     proxy: Annotated[bool, _make_flag("proxy", "the database proxy")] = False,
     cache: Annotated[bool, _make_flag("cache", "the cache")] = False,

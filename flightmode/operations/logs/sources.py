@@ -14,7 +14,7 @@ from flightmode.model.app import cache
 from flightmode.model.app.app_paths import STAGING, AppInstance
 from flightmode.model.app.app_report import FINISHING
 from flightmode.model.cluster.member import NodeKind
-from flightmode.model.web import access_log, nginx_paths
+from flightmode.model.web import access_log, nginx_paths, scheduler
 from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY, STATE_DIR, USER
 from flightmode.operations.logs import journal_grep, postgres_file
 from flightmode.operations.logs.probe_lines import build_shown_pattern
@@ -77,7 +77,7 @@ def find_source(config: Config, name: str, worker: str | None = None, *, shows_p
         "fence": (databases, (FENCE,)),
         "postgres": (databases, ()),
         "proxy": (proxies or databases, (PROXY,)),
-        "entry": (entry_machines(config), (nginx_paths.UNIT, HAPROXY, CONTROLLER)),
+        "entry": (entry_machines(config), (nginx_paths.UNIT, scheduler.UNIT, HAPROXY, CONTROLLER)),
         "cache": (caches, (cache.SERVER, cache.SENTINEL, cache.PROXY)),
         "jobs": (apps if config.jobs else (), ()),
     }[name]

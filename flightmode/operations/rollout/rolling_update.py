@@ -41,7 +41,7 @@ from flightmode.operations.rollout.machine_access_interface import Planner
 from flightmode.operations.switchover import require_slots_on_standby
 from flightmode.polling import Poll
 from flightmode.provision.apply import prepare_release_for_plans, run_plans
-from flightmode.provision.desired.desired_state import WAL_UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import OPTIONAL_UNITS, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.host_file_bundle import load_host_bundle
 from flightmode.provision.plan import HostPlan
@@ -210,7 +210,7 @@ class RollingUpdate:
         The next machine's etcd must not stop before this one serves.
         Raises StepFailed, RequestUnfinished.
         """
-        services = tuple(name for name in host.units if name.endswith(".service") and name not in WAL_UNITS)
+        services = tuple(name for name in host.units if name.endswith(".service") and name not in OPTIONAL_UNITS)
         units = " ".join(services)
         all_active = f"for unit in {units}; do systemctl is-active $unit; done"
         command = sh(t"timeout {self._wait_s:.0f} sh -c {_render_wait_for_units(services)}")

@@ -20,7 +20,7 @@ from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.model.hosts.config_referenced_file import NamedFile
 from flightmode.model.hosts.machine_login import LOGINS_FILE
 from flightmode.model.node_users import PROXY_USER
-from flightmode.model.web import entry_controller_settings
+from flightmode.model.web import entry_controller_settings, scheduler
 from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.model.web.floating_address import OWN_HOOK, SECRET
 from flightmode.model.web.staging_site import StagingSite
@@ -64,7 +64,8 @@ STAND_IN = "flightmode-agent-stand-in.service"
 WAL_SENDER = "flightmode-wal-sender.service"
 WAL_STORE = "flightmode-wal-store.service"
 WAL_UNITS = (WAL_SENDER, WAL_STORE)
-"""No command waits for these two, because the cluster works without them."""
+OPTIONAL_UNITS = (*WAL_UNITS, scheduler.UNIT)
+"""No command waits for these, because the cluster and the site work without them."""
 FIREWALL = "flightmode-firewall.service"
 PROXY = "flightmode-proxy.service"
 PROXY_SOCKET = "flightmode-proxy.socket"

@@ -11,7 +11,7 @@ from flightmode.config import Config
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.model.web.entry_controller_settings import HAPROXY
 from flightmode.provision.credentials.app_login_passwords import proxy_host
-from flightmode.provision.desired.desired_state import ETC, WAL_UNITS, DesiredHost
+from flightmode.provision.desired.desired_state import ETC, OPTIONAL_UNITS, DesiredHost
 from flightmode.provision.hooks import load_host_hooks
 from flightmode.provision.service_probes import try_proxy_login
 from flightmode.shell_template import sh
@@ -41,7 +41,7 @@ protocol", version 2, LOCAL."""
 def render_service_check(config: Config, wanted: DesiredHost) -> str:
     """A shell command that prints a line for each thing that does not serve, and then `end`."""
     # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
-    units = [name for name in wanted.units if not name.endswith(".socket") and name not in WAL_UNITS]
+    units = [name for name in wanted.units if not name.endswith(".socket") and name not in OPTIONAL_UNITS]
     lines = [
         sh(t"systemctl is-active {units} | for unit in {units}; do"),
         "    read -r state",

@@ -17,7 +17,7 @@ from flightmode.model.drills.drill_fault import (
     fault_runner_socket,
 )
 from flightmode.model.node_users import NODE_GROUP
-from flightmode.model.web import entry_controller_settings
+from flightmode.model.web import entry_controller_settings, scheduler
 from flightmode.model.web.entry_controller_settings import CONTROLLER, HAPROXY
 from flightmode.parts.drills.fault.nftables_rules import REMOVE, render_isolation_rules
 from flightmode.provision.desired.desired_state import (
@@ -91,7 +91,7 @@ def _runners_for_host(host: DesiredHost) -> list[_Runner]:
         found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (DrillFaultKind.WITNESS,), dying))
     if host.has_entry:
         user = entry_controller_settings.USER
-        found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (DrillFaultKind.ENTRY,), (HAPROXY,), False))
+        found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (DrillFaultKind.ENTRY,), (HAPROXY, scheduler.UNIT), False))
     return found
 
 

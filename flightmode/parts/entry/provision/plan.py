@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from flightmode.config import Config
 from flightmode.model.drills.drill_fault import ENTRY_RUNNER
-from flightmode.model.web import nginx_paths
+from flightmode.model.web import nginx_paths, scheduler
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, STATE_DIR, USER
 from flightmode.parts.entry.haproxy.provision import nginx_unit
 from flightmode.parts.entry.haproxy.provision.units import CONTROL, DEBIAN_HAPROXY, RUN_DIR, TABLE
@@ -12,6 +12,7 @@ from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import PROXY, PROXY_SOCKET, UNITS, DesiredHost
 from flightmode.provision.desired.systemd_units import PROXY_HOME
 from flightmode.provision.facts.host_facts import HostFacts
+from flightmode.provision.facts.probe_process_releases import PIDS_OF
 from flightmode.provision.network import ufw_and_firewalld
 from flightmode.provision.step import HostPlan, ProvisionStep
 from flightmode.provision.uninstall import runner_paths_to_delete, stop_units_command
@@ -25,6 +26,8 @@ _ENTRY_GONE = (
     render_program(
         __file__,
         "remove_entry.sh",
+        define_pids_of=PIDS_OF,
+        scheduler=scheduler.UNIT,
         units_dir=UNITS,
         controller=CONTROLLER,
         table=TABLE,
@@ -53,7 +56,7 @@ def plan_entry_removal(wanted: DesiredHost) -> HostPlan:
 
     HAProxy finishes the requests under way.  The package stays installed.
     """
-    units = (f"{ENTRY_RUNNER}.socket", CONTROLLER, HAPROXY, nginx_paths.UNIT)
+    units = (f"{ENTRY_RUNNER}.socket", CONTROLLER, HAPROXY, scheduler.UNIT, nginx_paths.UNIT)
     of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
     files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
     # The directory goes last: it tells a repeated run that something is left.

@@ -25,7 +25,7 @@ MOST_BYTES: Final = 40_000_000
 _WITHIN_S: Final = 120.0
 _SERVICES: Final = (
     *("agent", "agent-stand-in", "fence", "steward", "etcd", "firewall", "proxy", "entry"),
-    *("haproxy", "cache", "cache-sentinel", "cache-proxy", "fault*", "wal-sender", "wal-store"),
+    *("haproxy", "scheduler", "cache", "cache-sentinel", "cache-proxy", "fault*", "wal-sender", "wal-store"),
 )
 """Not the application, its jobs, or copies of the database: they may log customers' data."""
 _VERSIONS: Final = (

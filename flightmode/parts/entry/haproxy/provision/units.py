@@ -6,6 +6,7 @@ from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import list_own_proxies
 from flightmode.model.drills.drill_fault import ENTRY_RUNNER, SOCKET_VARIABLE, fault_runner_socket
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
+from flightmode.model.web import scheduler
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import DIRECTORY, HAPROXY, RULES, STATE_DIR, USER
 from flightmode.model.web.floating_address import FloatingSettings
@@ -27,7 +28,7 @@ _WITHDRAW: Final = CONTROL.replace("daemon.entry", "daemon.withdraw")
 # Mutual TLS guards the peer port too, so the site must not stay down for want of the rules.
 _LOADS_RULES: Final = f"ExecStartPre=-+/usr/sbin/nft -f {RULES}"
 
-# Both units keep their sockets in one directory, so it must outlive either of them.
+# The entry's units keep their sockets in one directory, so it must outlive each of them.
 _SHARED: Final = f"""User={USER}
 StateDirectory={USER}
 StateDirectoryMode=0700
@@ -53,7 +54,7 @@ def render_haproxy_unit(floating: FloatingSettings | None = None) -> str:
     return f"""[Unit]
 Description=Flightmode: HAProxy, the entry for web traffic
 After=network.target network-online.target nftables.service
-Wants=network-online.target
+Wants=network-online.target {scheduler.UNIT}
 StartLimitIntervalSec=0
 
 [Service]

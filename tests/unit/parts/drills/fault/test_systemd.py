@@ -71,7 +71,7 @@ NODE = ("steward", "agent-stand-in", "agent")
         ("database", DrillFaultKind.HOST, [CUT, *dying(*NODE, "fence", "etcd", "wal-*")]),
         ("database", DrillFaultKind.STANDBY, [CUT, *dying(*NODE, "fence", "etcd", "wal-*")]),
         ("witness", DrillFaultKind.WITNESS, [CUT, *dying(*NODE, "etcd", "wal-*")]),
-        ("entry", DrillFaultKind.ENTRY, dying("haproxy")),
+        ("entry", DrillFaultKind.ENTRY, dying("haproxy", "scheduler")),
     ],
 )
 async def test_a_fault_arms_its_way_back_and_cuts_before_it_kills(

@@ -9,6 +9,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.hosts.optional_part_host_facts import EntryHostFacts, PortHolder
+from flightmode.model.web import scheduler
 from flightmode.model.web.entry_controller_settings import CONTROLLER, DIRECTORY, HAPROXY, RULES, EntrySettings
 from flightmode.parts.entry.provision import host_facts
 from flightmode.provision.desired.desired_state import (
@@ -107,13 +108,14 @@ def test_nothing_but_a_start_ever_touches_haproxy() -> None:
     titles = planned("web", running("web", held=held), "newer").step_titles
     assert f"write {UNITS}/{HAPROXY}" in titles
     restarts = [each for each in titles if each.startswith("restart")]
-    others = ("flightmode-nginx.service", "flightmode-fault-entry.socket", CONTROLLER)
+    others = ("flightmode-nginx.service", scheduler.UNIT, "flightmode-fault-entry.socket", CONTROLLER)
     assert restarts == [f"restart {each}" for each in others]
 
 
 def test_a_new_release_replaces_the_controller_and_a_node_s_proxy_last() -> None:
     others, proxy = split_off_proxy_takeover(planned("ams", running("ams"), "newer"))
-    assert others.step_titles[1:] == [f"restart {each}" for each in (AGENT, STEWARD, CONTROLLER, WAL_SENDER)]
+    units = (AGENT, STEWARD, scheduler.UNIT, CONTROLLER, WAL_SENDER)
+    assert others.step_titles[1:] == [f"restart {unit}" for unit in units]
     assert proxy.step_titles == [TAKEOVER]
 
 
