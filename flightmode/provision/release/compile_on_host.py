@@ -150,7 +150,7 @@ async def compile_on_host(
     try:
         binaries = Binaries.from_tar(base64.b64decode(encoded))
     except KeyError, ValueError, tarfile.TarError:
-        raise StepFailed(f"{builder.name}'s build did not leave three plain files") from None
+        raise StepFailed(f"{builder.name}'s build did not leave its results as plain files") from None
     if not binaries.can_run_on(builder.kind):
         raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
     return binaries
