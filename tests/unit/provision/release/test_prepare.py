@@ -287,7 +287,7 @@ async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: 
 
 async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
-    (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* target/\n')
+    (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nshift $(($# - 1))\nln -s "$HERE"/made/* "$1"\n')
     (host.cluster_dir / "bin/cp").chmod(0o755)
     with pytest.raises(StepFailed, match="did not leave its results as plain files"):
         await prepare_all(release_from_source(source()), {"ams": host}, print)
