@@ -362,13 +362,13 @@ need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the
 
 # Only the applications of one bench import these, so they stay out of .venv.
 need_overload_servers() {
-    local home=/var/cache/flightmode-programs/overload-servers wanted=(fastapi==0.172.0 python-socketio==5.20.1) stamp
-    stamp="${wanted[*]} $(<"$ROOT/.python-version")"
+    local home=/var/cache/flightmode-programs/overload-servers servers=(fastapi==0.172.0 python-socketio==5.20.1) stamp
+    stamp="${servers[*]} $(<"$ROOT/.python-version")"
     if grep -qsxF "$stamp" "$home/.complete"; then return; fi
     as_root rm -rf "$home"
-    step "install ${wanted[*]}" "see $LOG: can pip reach its package index?" \
+    step "install ${servers[*]}" "see $LOG: can pip reach its package index?" \
         as_root "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --target "$home" \
-        --constraint "$ROOT/requirements/constraints.txt" "${wanted[@]}"
+        --constraint "$ROOT/requirements/constraints.txt" "${servers[@]}"
     as_root tee "$home/.complete" <<<"$stamp" >/dev/null
 }
 
