@@ -1,4 +1,4 @@
-"""Runs real web entries on 127.0.0.x: HAProxy and its controller, as the units start them.
+"""Runs real web entries on 127.0.0.x: HAProxy, nginx, the scheduler and the controller, as the units start them.
 
     with real_entries(room, 2) as entries:
         first = entries["web1"]   # Its application must listen on (first.address, site.port).
@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.model.web import nginx_paths
+from flightmode.model.web import nginx_paths, scheduler
 from flightmode.model.web.entry import EntryMachine, EntrySite
 from flightmode.model.web.entry_controller_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
 from flightmode.parts.entry.haproxy.accepted_config import PROGRAM
@@ -35,6 +35,8 @@ from flightmode.store import codec
 DOMAIN: Final = "shop.example.test"
 HAPROXY: Final = os.environ.get("FLIGHTMODE_TEST_HAPROXY", PROGRAM)
 """Set the variable to try another version."""
+SCHEDULER: Final = os.environ.get("FLIGHTMODE_TEST_SCHEDULER", scheduler.PROGRAM)
+"""Set the variable to try another build than the one on the PATH."""
 _WITHIN_S: Final = 60.0
 
 
@@ -51,6 +53,7 @@ class Entry:
         self.prefix: Sequence[str] = ()
         """Stands before each command, for example to run it in a host's namespace."""
         self.nginx: subprocess.Popen[bytes] | None = None
+        self.scheduler: subprocess.Popen[bytes] | None = None
         self.haproxy: subprocess.Popen[bytes] | None = None
         self.controller: subprocess.Popen[bytes] | None = None
         make_private_directory(self.directory)
@@ -76,10 +79,12 @@ class Entry:
     def start_haproxy(self) -> None:
         """Start HAProxy with the prepared configuration, and wait until it listens.
 
-        As under systemd, nginx starts first.
+        As under systemd, nginx and the scheduler start first.
         """
         if self.nginx is None:
             self.start_nginx()
+        if self.scheduler is None and self.settings.site.has_scheduler:
+            self.start_scheduler()
         config = Path(self.settings.state_dir) / "haproxy.cfg"
         master = f"{self.settings.run_dir}/{SOCKET},mode,600"
         self.haproxy = haproxy = self._start([HAPROXY, "-W", "-f", str(config), "-S", master])
@@ -107,6 +112,20 @@ class Entry:
         _kill(self.nginx)
         self.nginx = None
 
+    def start_scheduler(self) -> None:
+        """Start the scheduler, and wait until it listens."""
+        socket_path = Path(self.settings.run_dir) / scheduler.SOCKET
+        socket_path.unlink(missing_ok=True)
+        self.scheduler = started = self._start([SCHEDULER, self.settings.run_dir])
+        _wait(lambda: started.poll() is not None or socket_path.exists(), "the scheduler listens")
+        if started.poll() is not None:
+            raise RuntimeError(f"the scheduler did not start:\n{self.log.read_text()}")
+
+    def stop_scheduler(self) -> None:
+        """Kill the scheduler and its worker, if they run."""
+        _kill(self.scheduler)
+        self.scheduler = None
+
     def start_controller(self) -> None:
         """Start the controller."""
         self.controller = self._start(self.command())
@@ -119,6 +138,7 @@ class Entry:
     def stop(self) -> None:
         """Kill all processes that run.  Afterwards the entry refuses connections."""
         self.stop_nginx()
+        self.stop_scheduler()
         self.stop_controller()
         if self.haproxy is not None:
             _kill(self.haproxy)
@@ -175,7 +195,7 @@ def loopback_site(count: int, **changed: Any) -> EntrySite:
     addresses = {f"web{number}": f"{network}.{number}" for number in range(1, count + 1)}
     machines = tuple(EntryMachine(name, each, (each,)) for name, each in addresses.items())
     ports = {"port": 18000, "http_port": 18080, "https_port": 18443, "peer_port": 18444}
-    usual: dict[str, Any] = {**ports, "has_own_certificate": True}
+    usual: dict[str, Any] = {**ports, "has_own_certificate": True, "has_scheduler": True}
     return replace(EntrySite((DOMAIN,), machines), **(usual | changed))
 
 

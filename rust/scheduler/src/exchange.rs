@@ -1,0 +1,241 @@
+//! Passes one request to the application when its turn has come, and the response back, both unchanged.
+//!
+//! If the application fails, the connection to HAProxy is closed without a response.  HAProxy then does what it does
+//! without the scheduler: it repeats a GET, and answers anything else with 502.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use flightmode_scheduler::rules::{Arrival, Verdict};
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::{Body as _, Bytes, Incoming};
+use hyper::client::conn::http1::{Builder, Connection};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::upgrade::OnUpgrade;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, copy_bidirectional, sink};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::queue::{Queue, Ticket};
+
+pub const HEADER: HeaderName = HeaderName::from_static("x-forwarded-scheduler");
+/// These are above HAProxy's own limits.
+pub const MOST_HEADERS: usize = 128;
+pub const LARGEST_HEAD_BYTES: usize = 128 * 1024;
+/// HAProxy has a body of this size complete before it sends the request.
+const SMALL_BODY_BYTES: u64 = 32 * 1024;
+const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+
+pub type Body = Either<Incoming, Full<Bytes>>;
+/// Takes the response.  It is closed when the client has left.
+pub type Reply = oneshot::Sender<Response<Body>>;
+
+/// What HAProxy says in `HEADER`: `BACKEND ADDRESS WAIT_MS MOST_RUNNING`.
+pub struct Route {
+    header: HeaderValue,
+    app: String,
+    longest_wait: Duration,
+    most_running: usize,
+}
+
+impl Route {
+    pub fn parse(header: HeaderValue) -> Option<Self> {
+        let mut words = header.to_str().ok()?.split(' ').skip(1);
+        let app = words.next()?.to_owned();
+        let longest_wait = Duration::from_millis(words.next()?.parse().ok()?);
+        let most_running = words.next()?.parse().ok()?;
+        Some(Self {
+            header,
+            app,
+            longest_wait,
+            most_running,
+        })
+    }
+}
+
+pub struct Exchange {
+    pub queue: Rc<Queue>,
+    pub return_socket: Rc<PathBuf>,
+    pub route: Route,
+}
+
+impl Exchange {
+    pub async fn run(self, mut request: Request<Incoming>, mut reply: Reply) {
+        let upgrade = request.extensions_mut().remove::<OnUpgrade>();
+        let Some((mut request, must_run)) = take_small_write(request).await else {
+            return;
+        };
+        let (ticket, verdict) = self.queue.join(&self.describe(&request));
+        let verdict = tokio::select! {
+                   biased;
+                   () = reply.closed(), if !must_run => {
+        ticket.note_leaving();
+        return;
+        }
+                   verdict = verdict => verdict,
+               };
+        if verdict != Ok(Verdict::Start) {
+            return drop(reply.send(build_refusal()));
+        }
+        let pass = Pass {
+            upgrade,
+            longest_wait: self.route.longest_wait,
+            must_run,
+        };
+        if let Ok(Ok(app)) = timeout(CONNECT_WITHIN, TcpStream::connect(self.route.app.as_str())).await {
+            // Without it, a small write can wait 40 ms for an acknowledgement.
+            if app.set_nodelay(true).is_ok() {
+                pass.run(app, request, reply, Some(ticket)).await;
+            }
+            return;
+        }
+        drop(ticket);
+        request.headers_mut().insert(HEADER, self.route.header);
+        if let Ok(haproxy) = UnixStream::connect(&*self.return_socket).await {
+            pass.run(haproxy, request, reply, None).await;
+        }
+    }
+
+    fn describe<'a>(&self, request: &'a Request<Body>) -> Arrival<'a> {
+        let client = request
+            .headers()
+            .get("x-forwarded-for")
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        Arrival {
+            method: request.method().as_str(),
+            path: request.uri().path(),
+            query: request.uri().query().unwrap_or_default(),
+            client: client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+            longest_wait_s: self.route.longest_wait.as_secs_f64(),
+            most_running: self.route.most_running,
+        }
+    }
+}
+
+/// Reads the small body of a request that may change something.  That request must run even if its client leaves, as
+/// a beacon or a webhook does.  Returns None if the body broke off.
+async fn take_small_write(request: Request<Incoming>) -> Option<(Request<Body>, bool)> {
+    let is_small = request
+        .body()
+        .size_hint()
+        .exact()
+        .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
+    if request.method().is_safe() || !is_small {
+        return Some((request.map(Either::Left), false));
+    }
+    let (head, body) = request.into_parts();
+    let bytes = body.collect().await.ok()?.to_bytes();
+    Some((Request::from_parts(head, Either::Right(Full::new(bytes))), true))
+}
+
+/// HAProxy knows this by the header, and answers with its own page and `entry.retry_after_s`.
+fn build_refusal() -> Response<Body> {
+    let mut response = Response::new(Either::Right(Full::default()));
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    response
+        .headers_mut()
+        .insert("x-flightmode-unanswered", HeaderValue::from_static("refused"));
+    response
+}
+
+/// The way of a request that has got its turn.
+struct Pass {
+    upgrade: Option<OnUpgrade>,
+    longest_wait: Duration,
+    must_run: bool,
+}
+
+impl Pass {
+    async fn run<S>(self, stream: S, request: Request<Body>, mut reply: Reply, mut ticket: Option<Ticket>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let mut builder = Builder::new();
+        builder.max_headers(MOST_HEADERS).max_buf_size(LARGEST_HEAD_BYTES);
+        builder
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true);
+        let Ok((mut sender, mut connection)) = builder.handshake(TokioIo::new(stream)).await else {
+            return;
+        };
+        // A server may drop a request whose connection closes before it is read.
+        let shows_leaving = !(self.must_run && reply.is_closed());
+        let mut response = std::pin::pin!(sender.send_request(request));
+        drop(sender);
+        let mut is_open = true;
+        let response = loop {
+            tokio::select! {
+                biased;
+                _ = std::future::poll_fn(|context| connection.poll_without_shutdown(context)), if is_open => {
+                    is_open = false;
+                }
+                response = &mut response => break response,
+                () = reply.closed(), if shows_leaving => return self.show_leaving(connection, ticket).await,
+                () = std::future::ready(()), if !is_open => return,
+            }
+        };
+        let Ok(response) = response else { return };
+        let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+        if is_upgrade || is_event_stream(&response) {
+            // These last as long as their client likes, and cost an asynchronous server nothing.
+            ticket.take().inspect(Ticket::note_answer);
+        }
+        ticket.as_ref().inspect(|ticket| ticket.note_answer());
+        let is_heard = reply.send(response.map(Either::Left)).is_ok();
+        if is_open {
+            // This ends with the response's body, or when HAProxy no longer takes it.
+            let _ = std::future::poll_fn(|context| connection.poll_without_shutdown(context)).await;
+        }
+        if let Some(upgrade) = self.upgrade.filter(|_| is_upgrade && is_heard) {
+            let _ = tunnel(upgrade, connection).await;
+        }
+    }
+
+    /// Closes our half of the connection, which an asynchronous server reports as a disconnect.
+    ///
+    /// A thread works on regardless, and so may a task.  So the slot is kept until the server closes its half, and at
+    /// least for the page's usual time.  Otherwise impatient clients could start any number of requests.
+    async fn show_leaving<S>(self, connection: Connection<TokioIo<S>, Body>, ticket: Option<Ticket>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let Some(ticket) = ticket else { return };
+        let usual_end = sleep(ticket.note_leaving().min(Duration::from_secs(5)));
+        let mut stream = connection.into_parts().io.into_inner();
+        if stream.shutdown().await.is_ok() {
+            match timeout(
+                self.longest_wait,
+                copy(&mut tokio::io::AsyncReadExt::take(&mut stream, 1), &mut sink()),
+            )
+            .await
+            {
+                Ok(Ok(1)) => ticket.note_answer(),
+                _ => usual_end.await,
+            }
+        }
+    }
+}
+
+fn is_event_stream(response: &Response<Incoming>) -> bool {
+    response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
+}
+
+async fn tunnel<S>(upgrade: OnUpgrade, connection: Connection<TokioIo<S>, Body>) -> std::io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut haproxy = TokioIo::new(upgrade.await.map_err(std::io::Error::other)?);
+    let app = connection.into_parts();
+    haproxy.write_all(&app.read_buf).await?;
+    copy_bidirectional(&mut haproxy, &mut app.io.into_inner())
+        .await
+        .map(drop)
+}

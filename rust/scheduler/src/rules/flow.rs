@@ -1,0 +1,138 @@
+//! A flow: the requests that share one queue, and what is known of them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use super::limit::Class;
+use super::usual_time::UsualTime;
+use super::{Id, PATIENCE_S};
+
+/// A flow is slow if its requests hold a slot for longer than this.
+const SLOW_S: f64 = 0.5;
+/// After this wait, a growing queue serves its newest request first.
+const STANDING_QUEUE_S: f64 = 0.5;
+const TREND_S: f64 = 5.0;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct FlowKey {
+    pub page: Rc<str>,
+    pub senders: Senders,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Senders {
+    Visitors,
+    /// The clients whose last request for this page took much longer than the other visitors'.
+    Costly,
+    /// One client that has many requests open.
+    Busy(IpAddr),
+}
+
+/// A sum in which each addend fades within some seconds.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct FadingSum {
+    sum: f64,
+    added_s: f64,
+}
+
+impl FadingSum {
+    pub fn add(&mut self, now_s: f64, addend: f64) {
+        *self = Self {
+            sum: self.at(now_s) + addend,
+            added_s: now_s,
+        };
+    }
+
+    pub fn at(self, now_s: f64) -> f64 {
+        self.sum * ((self.added_s - now_s) / TREND_S).exp()
+    }
+
+    pub fn per_s(self, now_s: f64) -> f64 {
+        self.at(now_s) / TREND_S
+    }
+}
+
+#[derive(Default, Debug)]
+pub struct Flow {
+    /// When each waiting request arrived.  IDs rise with time.
+    pub waiting: BTreeMap<Id, f64>,
+    /// When each running request started, by its place in the order of all starts.
+    pub running: BTreeMap<u64, f64>,
+    pub usual: UsualTime,
+    /// How long a response takes after its first byte.
+    pub body_s: f64,
+    pub arrivals: FadingSum,
+    /// Arrivals less starts.  It stays near 0 for clients that wait for one answer before they ask again.
+    pub surplus: FadingSum,
+    /// When the latest request started that was answered in time, and when that answer came.
+    pub in_time: (f64, f64),
+    pub used_s: f64,
+    /// The age of the median running request, at the last tick.
+    age_s: f64,
+    is_stuck: bool,
+}
+
+impl Flow {
+    /// Returns a flow that expects what this one has seen.
+    pub fn branch(&self) -> Self {
+        Self {
+            usual: self.usual.clone(),
+            body_s: self.body_s,
+            ..Self::default()
+        }
+    }
+
+    pub fn usual_duration_s(&self) -> Option<f64> {
+        self.usual.mean_s().map(|mean_s| mean_s + self.body_s)
+    }
+
+    /// Returns how long a request will hold its slot.  In a steady flow, the median one is half through.
+    pub fn expected_duration_s(&self) -> f64 {
+        self.usual_duration_s().unwrap_or_default().max(self.age_s)
+    }
+
+    /// Whether nothing tells when its requests will end: it is new, or they take far longer than ever.
+    pub fn is_unproven(&self) -> bool {
+        self.usual.mean_s().is_none() || self.is_stuck
+    }
+
+    pub fn class(&self) -> Class {
+        if self.is_unproven() || self.usual_duration_s() > Some(SLOW_S) {
+            Class::Slow
+        } else {
+            Class::Quick
+        }
+    }
+
+    /// Returns the time for which its running requests have held their slots, roughly.
+    pub fn weight(&self) -> f64 {
+        self.running.len() as f64 * self.expected_duration_s()
+    }
+
+    pub fn look_at_running(&mut self, now_s: f64) {
+        self.age_s = self
+            .running
+            .values()
+            .nth(self.running.len() / 2)
+            .map_or(0.0, |started_s| now_s - started_s);
+        let overdue_s = SLOW_S.max(2.0 * self.usual_duration_s().unwrap_or_default());
+        self.is_stuck = self.age_s > overdue_s && now_s - self.in_time.1 > SLOW_S;
+    }
+
+    /// Returns the waiting request to start next.
+    ///
+    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too late, and so would each
+    /// after it, whereas the newest still has a client who waits.  But a program that keeps a fixed number of requests
+    /// open gets them in order, or some would never run.
+    pub fn choose_next(&self, now_s: f64, senders: Senders) -> Option<Id> {
+        let (oldest, arrived_s) = self.waiting.first_key_value()?;
+        let (newest, _) = self.waiting.last_key_value()?;
+        let waited_s = now_s - arrived_s;
+        let duration_s = self.usual_duration_s().unwrap_or_default();
+        let is_growing = self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s);
+        let is_hopeless = senders == Senders::Visitors && waited_s + duration_s > PATIENCE_S;
+        let prefers_newest = duration_s < PATIENCE_S && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
+        Some(if prefers_newest { *newest } else { *oldest })
+    }
+}

@@ -1,0 +1,221 @@
+//! How many requests of one class may run at once.
+//!
+//! The limit grows while requests wait for it and nothing is late.  It is cut to a little less than the load at which
+//! requests became late.  A cut that does not shorten the delay is taken back.
+
+use std::ops::{Index, IndexMut};
+
+/// Quick and slow requests have a limit each.  Quick ones may queue inside the application for a moment, which keeps it
+/// busy.  Slow ones must leave threads free, because everybody would wait for them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Class {
+    Quick,
+    Slow,
+}
+
+pub const CLASSES: [Class; 2] = [Class::Quick, Class::Slow];
+
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ByClass<T>(pub [T; 2]);
+
+impl<T> Index<Class> for ByClass<T> {
+    type Output = T;
+
+    fn index(&self, class: Class) -> &T {
+        &self.0[class as usize]
+    }
+}
+
+impl<T> IndexMut<Class> for ByClass<T> {
+    fn index_mut(&mut self, class: Class) -> &mut T {
+        &mut self.0[class as usize]
+    }
+}
+
+/// With this limit, one slow page gets 12 slots.  A pool of 15 connections, SQLAlchemy's default, then has some left.
+pub const FIRST_LIMIT: f64 = 15.0;
+const HIGHEST_LIMIT: f64 = 10_000.0;
+const CUT: f64 = 0.9;
+/// What the load has shown is remembered for between one and two such periods.
+const MEMORY_S: f64 = 300.0;
+/// Cuts that follow each other within this time belong to one episode.
+const EPISODE_GAP_S: f64 = 3.0;
+/// A delay above this has hurt.  The next try at a higher load then waits `PAUSE_PER_HARM` times as long.
+const HARM_S: f64 = 0.7;
+const PAUSE_PER_HARM: f64 = 100.0;
+const LONGEST_PAUSE_S: f64 = 300.0;
+/// A class that has had no queue for this long is not flooded.
+const CALM_S: f64 = 3.0;
+
+/// The highest value of the last minutes.
+#[derive(Default, Debug)]
+struct Peak {
+    periods: [usize; 2],
+    turned_s: f64,
+}
+
+impl Peak {
+    fn note(&mut self, now_s: f64, value: usize) {
+        if now_s - self.turned_s > MEMORY_S {
+            self.periods = [
+                if now_s - self.turned_s > 2.0 * MEMORY_S {
+                    0
+                } else {
+                    self.periods[1]
+                },
+                0,
+            ];
+            self.turned_s = now_s;
+        }
+        self.periods[1] = self.periods[1].max(value);
+    }
+
+    fn get(&self) -> usize {
+        self.periods[0].max(self.periods[1])
+    }
+}
+
+#[derive(Default, Debug)]
+struct Mean {
+    sum: f64,
+    count: u32,
+}
+
+impl Mean {
+    fn add(&mut self, value: f64) {
+        self.sum += value;
+        self.count += 1;
+    }
+
+    fn get(&self, least_count: u32) -> Option<f64> {
+        (self.count >= least_count).then(|| self.sum / f64::from(self.count))
+    }
+}
+
+/// A series of cuts, and whether they help.
+#[derive(Debug)]
+struct Episode {
+    began_s: f64,
+    late_s: f64,
+    limit_before: f64,
+    first_load: usize,
+    delay_at_first_load: Mean,
+    delay_at_low_load: Mean,
+}
+
+#[derive(Debug)]
+pub struct Limit {
+    requests: f64,
+    lowest: f64,
+    /// The highest load.
+    used: Peak,
+    /// The highest load beside which a request was answered in time.
+    proven: Peak,
+    episode: Option<Episode>,
+    cut_s: f64,
+    queued_s: f64,
+    /// Until then, the load may not rise above what is proven.
+    paused_until_s: f64,
+}
+
+impl Limit {
+    pub fn new(class: Class) -> Self {
+        Self {
+            requests: FIRST_LIMIT,
+            lowest: if class == Class::Quick { 4.0 } else { 1.0 },
+            used: Peak::default(),
+            proven: Peak::default(),
+            episode: None,
+            cut_s: f64::NEG_INFINITY,
+            queued_s: f64::NEG_INFINITY,
+            paused_until_s: f64::NEG_INFINITY,
+        }
+    }
+
+    pub fn get(&self) -> usize {
+        self.requests as usize
+    }
+
+    /// Whether the application has lately been seen to reach its capacity.
+    pub fn is_measured(&self, now_s: f64) -> bool {
+        now_s - self.cut_s < MEMORY_S
+    }
+
+    /// Whether this load can be the cause of a delay.  `had_queue`: more requests wanted to run.
+    pub fn may_cause_delay(&self, load: usize, had_queue: bool) -> bool {
+        load as f64 > self.lowest && (had_queue || load > self.proven.get())
+    }
+
+    pub fn note_in_time(&mut self, now_s: f64, load: usize) {
+        self.proven.note(now_s, load);
+    }
+
+    /// Follows the load at each tick.  Room that nobody uses is given up, so that a flood can't take it at once.
+    pub fn note_load(&mut self, now_s: f64, load: usize, has_queue: bool) {
+        self.used.note(now_s, load);
+        self.requests = self.requests.min(FIRST_LIMIT.max(2.0 * self.used.get() as f64));
+        if has_queue {
+            self.queued_s = now_s;
+        } else if now_s - self.queued_s > CALM_S {
+            self.paused_until_s = f64::NEG_INFINITY;
+        }
+    }
+
+    pub fn grow(&mut self, now_s: f64, load: usize, more: f64) {
+        if now_s >= self.paused_until_s || load < self.proven.get() {
+            self.requests = (self.requests + more).min(HIGHEST_LIMIT);
+        }
+    }
+
+    /// Requests were late beside this load.
+    pub fn cut(&mut self, now_s: f64, load: usize) {
+        match &mut self.episode {
+            Some(episode) if now_s - episode.late_s < EPISODE_GAP_S => episode.late_s = now_s,
+            _ => {
+                let proven = (self.proven.get() as f64 * CUT).ceil() as usize;
+                self.proven.periods = [0, proven.min(load - 1).max((proven as f64 * CUT) as usize)];
+                self.episode = Some(Episode {
+                    began_s: now_s,
+                    late_s: now_s,
+                    limit_before: self.requests,
+                    first_load: load,
+                    delay_at_first_load: Mean::default(),
+                    delay_at_low_load: Mean::default(),
+                });
+            }
+        }
+        self.requests = self.requests.min((CUT * load as f64).floor().max(self.lowest));
+        self.cut_s = now_s;
+    }
+
+    /// Takes the delay of a late answer.  Returns true if the cuts have proved useless, and are taken back.
+    pub fn note_delay(&mut self, now_s: f64, started_s: f64, load: usize, delay_s: f64) -> bool {
+        let Some(episode) = self
+            .episode
+            .as_mut()
+            .filter(|episode| started_s < episode.late_s + EPISODE_GAP_S)
+        else {
+            return false;
+        };
+        if delay_s > HARM_S {
+            self.paused_until_s = self
+                .paused_until_s
+                .max(now_s + LONGEST_PAUSE_S.min(PAUSE_PER_HARM * delay_s));
+        }
+        let share = load as f64 / episode.first_load as f64;
+        if share > 0.8 {
+            episode.delay_at_first_load.add(delay_s);
+        } else if share <= 0.6 && started_s > episode.began_s {
+            episode.delay_at_low_load.add(delay_s);
+        }
+        let delays = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));
+        let is_useless = delays.is_some_and(|(first_s, now_s)| now_s >= 0.8 * first_s);
+        if is_useless {
+            self.requests = episode.limit_before;
+            self.episode = None;
+            self.cut_s = f64::NEG_INFINITY;
+            self.paused_until_s = f64::NEG_INFINITY;
+        }
+        is_useless
+    }
+}

@@ -1,0 +1,179 @@
+//! Runs the scheduler's rules against simulated sites.  `--nocapture` shows each figure.
+
+mod sites;
+mod world;
+
+use sites::{ASYNC, Case, GUNICORN, POOLED, SYNC, THREADED, TROUBLE_S};
+use sites::{crowd, flood, healthy, programs, shop, stall, visitors};
+use world::{Server, Site, Traffic, World};
+
+fn small_shop(server: Server) -> Site {
+    shop(server, 0.02, 20.0, 0.3)
+}
+
+/// Checks the mean figure of three runs of each case.
+fn check(least: f64, cases: impl IntoIterator<Item = Case>) {
+    let mut missed = Vec::new();
+    for case in cases {
+        let figure = (1..=3).map(|seed| case.measure(seed)).sum::<f64>() / 3.0;
+        let Server { processes, threads } = case.site.server;
+        let line = format!("{:5.1} %  {processes} x {threads}  {}", 100.0 * figure, case.name);
+        println!("{line}");
+        missed.extend((figure < least).then_some(line));
+    }
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
+fn floods(server: Server) -> Vec<Case> {
+    let site = || small_shop(server);
+    vec![
+        flood("a script", site(), programs("/archive", 3.0, 200, 1)),
+        flood("a crawler", site(), programs("/archive/17", 3.0, 200, 200)),
+        flood("slugs", site(), programs("/blog/{slug}", 3.0, 200, 200)),
+        flood("the visitors' path", site(), programs("/products", 3.0, 200, 1)),
+        flood("a query", site(), programs("/products?q=a", 3.0, 200, 200)),
+        flood(
+            "impatient",
+            site(),
+            Traffic {
+                patience_s: 1.0,
+                ..programs("/archive", 3.0, 100, 100)
+            },
+        ),
+        flood(
+            "computing",
+            site(),
+            Traffic {
+                cpu_s: 0.3,
+                ..programs("/thumbnail", 0.0, 40, 40)
+            },
+        ),
+    ]
+}
+
+#[test]
+fn ordinary_requests_are_in_time_beside_a_flood() {
+    check(0.99, [GUNICORN, THREADED, POOLED].into_iter().flat_map(floods));
+}
+
+#[test]
+fn a_page_that_hangs_leaves_threads_for_the_others() {
+    check(
+        0.99,
+        [GUNICORN, THREADED, POOLED].map(|server| flood("hangs", small_shop(server), visitors("/pay", 25.0, 5.0))),
+    );
+}
+
+#[test]
+fn two_workers_recover_from_the_first_requests_of_a_flood() {
+    check(0.75, floods(SYNC));
+}
+
+#[test]
+fn a_crowd_gets_the_whole_capacity() {
+    let sizes = [(1.5, f64::INFINITY), (3.0, 5.0)];
+    let sites = [
+        (GUNICORN, 0.5, 0.0),
+        (THREADED, 0.3, 0.0),
+        (POOLED, 1.0, 0.0),
+        (SYNC, 0.1, 0.0),
+        (ASYNC, 0.0, 0.02),
+    ];
+    let crowds =
+        |(server, page_s, cpu_s)| sizes.map(|(times, patience_s)| crowd(server, page_s, cpu_s, 0.2, times, patience_s));
+    check(0.9, sites.into_iter().flat_map(crowds));
+}
+
+#[test]
+fn a_site_recovers_from_a_stall() {
+    check(
+        0.99,
+        [
+            stall(GUNICORN, 0.5, 0.2),
+            stall(THREADED, 0.3, 0.2),
+            stall(POOLED, 1.0, 0.1),
+            stall(SYNC, 0.05, 0.2),
+        ],
+    );
+}
+
+#[test]
+fn a_healthy_site_loses_nothing() {
+    let slowed = |server| Site {
+        slowdown_s: (TROUBLE_S, 0.6),
+        ..shop(server, 0.05, 40.0, 0.3)
+    };
+    let hiccup = Site {
+        stall_s: 30.0..31.0,
+        ..small_shop(GUNICORN)
+    };
+    let quiet = Site {
+        lasts_s: 120.0,
+        ..shop(ASYNC, 0.02, 0.9, 0.3)
+    };
+    let polls = |count| Traffic {
+        spread: 0.5,
+        ..programs("/poll", 10.0, count, 1000)
+    };
+    let cases = [
+        healthy("a big client", small_shop(GUNICORN), Some(programs("/api", 0.2, 30, 1))),
+        healthy(
+            "a big client that fills it",
+            small_shop(SYNC),
+            Some(programs("/api", 0.02, 64, 1)),
+        ),
+        healthy(
+            "a very big client",
+            small_shop(ASYNC),
+            Some(programs("/api", 0.1, 200, 1)),
+        ),
+        healthy(
+            "a page of 1.5 s",
+            small_shop(GUNICORN),
+            Some(visitors("/report", 1.5, 18.0)),
+        ),
+        healthy("a hiccup", hiccup, Some(visitors("/report", 1.0, 25.0))),
+        healthy("long polls", small_shop(GUNICORN), Some(polls(25))),
+        healthy("long polls on a quiet site", quiet, Some(polls(40))),
+        healthy("a slower database", slowed(GUNICORN), None),
+        healthy("uneven pages", shop(ASYNC, 0.3, 100.0, 1.0), None),
+    ];
+    check(0.98, cases);
+}
+
+/// `SEEDS=1000..1200` draws other sites.
+#[test]
+fn generated_sites_reach_their_figures() {
+    let seeds = std::env::var("SEEDS").unwrap_or("0..40".into());
+    let (first, end) = seeds.split_once("..").unwrap();
+    let draw = |seed| Case {
+        name: format!("{} (seed {seed})", sites::draw(seed).name),
+        ..sites::draw(seed)
+    };
+    check(0.9, (first.parse().unwrap()..end.parse().unwrap()).map(draw));
+}
+
+#[test]
+fn the_report_names_the_cause_and_the_capacity() {
+    let script = flood("", small_shop(THREADED), programs("/archive", 3.0, 200, 1));
+    let report = World::run(&script.site, 1, true).report;
+    let (page, client) = (report.page.unwrap(), report.client.unwrap());
+    assert_eq!((page.name.as_str(), client.name.as_str()), ("GET /archive", "0.3.0.0"));
+    assert!(page.percent > 95 && client.percent > 95 && client.hurt * 100 > report.hurt * 95);
+
+    let report = World::run(&crowd(THREADED, 0.25, 0.0, 0.2, 3.0, 5.0).site, 1, true).report;
+    assert!(
+        report.hurt > report.requests / 2 && report.abandoned > report.requests / 3,
+        "{report:?}"
+    );
+    assert!(
+        (90.0..110.0).contains(&report.answers_per_s) && (20..60).contains(&report.limit),
+        "{report:?}"
+    );
+
+    let report = World::run(&small_shop(THREADED), 1, true).report;
+    assert!(
+        report.requests > 1000 && report.hurt == 0 && report.queued_s == 0.0,
+        "{report:?}"
+    );
+}
