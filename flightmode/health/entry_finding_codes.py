@@ -1,4 +1,4 @@
-"""The kinds of findings about the web entry, FM741 to FM762.  See `finding_codes.py`."""
+"""The kinds of findings about the web entry, FM741 to FM763.  See `finding_codes.py`."""
 
 from flightmode.health.finding import Level
 from flightmode.health.finding_codes import Shortfall
@@ -59,6 +59,15 @@ class RequestsFail(Shortfall):
 
     code = "FM747"
     hint = "flightmode explain FM747"
+    level = Level.ALARM
+    hurts = True
+
+
+class AppOverloaded(Shortfall):
+    """An application is overloaded: its customers' requests are late, refused or abandoned."""
+
+    code = "FM763"
+    hint = "flightmode explain FM763"
     level = Level.ALARM
     hurts = True
 

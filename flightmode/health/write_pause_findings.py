@@ -17,6 +17,7 @@ PAUSE_HARM: Final = frozenset(
         lacks.WritesFail,
         lacks.SiteDown,
         entry_lacks.RequestsFail,
+        entry_lacks.AppOverloaded,
     )
 )
 """Harm to customers, which is explained only within a limit."""

@@ -30,14 +30,3 @@ class LoggedRequest:
     sent_bytes: int
     total_ms: int
     user_agent: str
-
-
-@dataclass(frozen=True, slots=True)
-class HeavyTraffic:
-    """The client or the page for which one entry has waited longest, in the requests of the last minute."""
-
-    name: str
-    """An address, an IPv6 /64, or a path with `*` for each segment that has a digit."""
-    requests: int
-    percent: int
-    """Its share of the time for which all requests have waited for the application."""

@@ -10,9 +10,9 @@ from typing import Final
 
 from flightmode.model.drills.drill_fault import FaultOrder
 from flightmode.model.traffic.traffic_totals import TrafficTotals
-from flightmode.model.web.access_log import HeavyTraffic
 from flightmode.model.web.floating_address import FloatingSettings
 from flightmode.model.web.page_answers import EntryAnswers
+from flightmode.model.web.scheduler_report import SchedulerReport
 
 REPORT_PATH: Final = "/entry/report"
 """Each entry posts its `EntryReport` here, on every node.  The answer has its `EntryOrders`."""
@@ -472,7 +472,7 @@ class EntryReport:
     """The requests of customers that this entry handles now."""
     window_s: float = 0.0
     requests: int = 0
-    """Customers' requests in the last `window_s`, at most a minute.  Probes don't count."""
+    """Customers' requests in the last `window_s`, at most a minute.  Probes don't count, nor a scheduler's refusals."""
     failed: int = 0
     """Those that got a status from 500 up, apart from the page of a planned maintenance."""
     failing_s: float = 0.0
@@ -493,16 +493,7 @@ class EntryReport:
     """Why it can't make a drill's fault.  Empty: it can.  None: the report does not say."""
     fault_made: str = ""
     """The last drill whose fault this controller has begun."""
-    heavy_client: HeavyTraffic | None = None
-    """The client that holds most of the time.  None: none stands out, or the entry keeps no access log."""
-    heavy_page: HeavyTraffic | None = None
-    refused: int = 0
-    """The requests that the heavy lane has refused in `window_s`.  `requests` and `failed` leave them out."""
-    queued_s: float = 0.0
-    """For how much of `window_s` the heavy lane had a queue."""
-    served_ordinary: int = 0
-    """The requests outside the heavy lane that the application has answered well in `window_s`."""
-    refused_others: int | None = None
-    """The last minute's 503s, without those of the program that got most.  None: the access log doesn't tell."""
+    scheduler: SchedulerReport | None = None
+    """The load on this machine's application.  None: there is no scheduler, or it does not answer."""
     answers: EntryAnswers | None = None
     """What each machine's application has answered to this entry's customers.  None: not counted yet."""

@@ -63,12 +63,8 @@ class HaproxyStatsRow:
     """The result of the last health check, like L4CON."""
     check_status: str = ""
     """Its HTTP status."""
-    queued: int = 0
-    """The requests in its own queue now."""
-    unconnected: int = 0
-    """The requests that got no connection, as after too long in a queue.  A backend's include its servers'."""
-    limit: int = 0
-    """A server's `maxconn`."""
+    denied: int = 0
+    """The responses that a rule has replaced.  Only a scheduler's refusals are."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The web entry's part of /status."""
 
 from flightmode.model.monitoring.status import StatusEntry, StatusEntryMachine
-from flightmode.parts.entry.haproxy.rules.lanes_findings import describe_absorbed_overload
+from flightmode.parts.entry.haproxy.rules.overload_findings import describe_absorbed_overload
 from flightmode.parts.entry.state.rules.site_facts import EntryMachineFacts, SiteFacts
 
 

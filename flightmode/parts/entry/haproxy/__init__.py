@@ -6,7 +6,7 @@ The way of a request
   1. HAProxy terminates TLS, limits each client's connections, and replaces the forwarding headers.
   2. It passes the request to this machine's application.  If that is down or drained, the request goes to another
      entry over mutual TLS.  Each request gets a new connection to the application, so that the application's short
-     keep-alive timeout can't break one.
+     keep-alive timeout can't break one.  On the application's machine, it waits for its turn in the scheduler.
   3. A request that the application may have seen is retried only if it is a GET, HEAD or OPTIONS.  If no application is
      up, the customer gets the maintenance page.
   4. nginx has no port.  HAProxy sends it requests for static files, and bodies that are large or of unknown
@@ -37,8 +37,10 @@ Reading order
   report_sender.py   talks to the nodes.  rules/orders.py decides which orders count.
   access_log.py      receives HAProxy's log datagrams, and writes them with access_log_files.py
   nginx_watch.py     notices a dead nginx
+  scheduler_watch.py reads the scheduler's report.  rules/load_history.py adds what is usual, and rules/overload.py
+                     judges it, for rules/overload_findings.py.
   drill_fault_relay.py  passes a drill's fault on to the machine's fault runner
   provision/         the units, the firewall rules, and the files from the operator's directory
 
-The files whose names begin with `lanes` are the overload protection.  Start with rules/lanes.py.
+The overload protection is the program in rust/scheduler.  rules/scheduler_routes.py leads the requests through it.
 """

@@ -40,6 +40,7 @@ from flightmode.parts.entry.haproxy.rules.orders import (
     is_still_awaited,
     report_interval_s,
 )
+from flightmode.parts.entry.haproxy.scheduler_watch import SchedulerWatch
 from flightmode.pki.validate_site_certificate import describe_certificate
 
 _log = structlog.get_logger("entry.controller")
@@ -74,6 +75,7 @@ class EntryController:
         self._planner = HaproxyPlanner(directory, state, now_s, wall_s)
         self._master = HaproxyMaster(Path(settings.run_dir))
         self._nginx = NginxWatch(now_s)
+        self._scheduler = SchedulerWatch(now_s)
         self._nodes = EntryReportSender(directory / "tls", self.accept_orders)
         self._woken = asyncio.Event()
         self._orders: EntryOrders | None = None
@@ -147,7 +149,8 @@ class EntryController:
                 problems.insert(0, silent.message)
                 report = replace(self._last, is_running=False, apps=(), obeys=-1)
             problems += await self._nginx.find_problems(self._settings.run_dir)
-            report = replace(report, problem="; ".join(problems))
+            scheduler_report, scheduler_problems = await self._scheduler.read_report(self._settings)
+            report = replace(report, problem="; ".join((*problems, *scheduler_problems)), scheduler=scheduler_report)
             self._remember_report(report)
         for observer in self.observers:
             report = observer(report, self._settings.site, requests or EntryRequests())
@@ -235,9 +238,6 @@ class EntryController:
             window_s=counts.window_s,
             requests=sum(interval.requests for interval in counts.intervals),
             failed=sum(interval.failed for interval in counts.intervals),
-            refused=sum(interval.refused for interval in counts.intervals),
-            queued_s=sum(interval.queued_s for interval in counts.intervals),
-            served_ordinary=max(0, sum(interval.served_ordinary for interval in counts.intervals)),
             failing_s=counts.failing_s,
             totals=counts.lifetime_totals(self._process),
         )

@@ -4,7 +4,6 @@ import asyncio
 import csv
 import re
 import socket
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -61,25 +60,12 @@ class HaproxyMaster:
                     return workers
             await asyncio.sleep(_PAUSE_S)
 
-    async def read_backend_stats(self, backend: str) -> HaproxyWorker:
-        """Return the current worker's statistics of one backend and its servers."""
-        pid = (await self._list_processes()).current
-        return HaproxyWorker(pid, parse_stats(await self._send_command(f"@!{pid} show stat {backend} 6 -1")))
-
     async def read_table(self, pid: int, table: str) -> str:
         """Return a worker's stick table, as HAProxy prints it."""
         answer = await self._send_command(f"@!{pid} show table {table}")
         if not answer.startswith("# table:"):
             raise HaproxySilent(f"HAProxy does not show the table {table}")
         return answer
-
-    async def read_table_counters(self, pid: int, table: str) -> Counter[int]:
-        """Return the general-purpose counters of a small stick table by their index, summed over its keys."""
-        answer = await self.read_table(pid, table)
-        counters = Counter[int]()
-        for index, count in re.findall(r" gpc(\d+)=(\d+)", answer):
-            counters[int(index)] += int(count)
-        return counters
 
     async def send_worker_command(self, pid: int, command: str) -> None:
         """Give a worker a command that has no output.  Raises HaproxyRefuses."""
@@ -175,8 +161,6 @@ def parse_stats(answer: str) -> dict[str, HaproxyStatsRow]:
             # A star marks a check that is under way.
             check=columns["check_status"].removeprefix("* "),
             check_status=columns["check_code"],
-            queued=int(columns["qcur"] or 0),
-            unconnected=int(columns["econ"] or 0),
-            limit=int(columns["slim"] or 0),
+            denied=int(columns["dresp"] or 0),
         )
     return rows

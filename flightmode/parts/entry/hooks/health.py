@@ -6,7 +6,11 @@ from flightmode.parts.entry.checks.rules import findings
 from flightmode.parts.entry.checks.rules.proxy_findings import soften_bypassed_findings
 from flightmode.parts.entry.dns.rules import findings as dns_findings
 from flightmode.parts.entry.floating.rules import findings as floating_findings
-from flightmode.parts.entry.haproxy.rules.lanes_findings import add_heavy_traffic, list_overload_notices
+from flightmode.parts.entry.haproxy.rules.overload_findings import (
+    add_heavy_traffic,
+    check_overload,
+    list_overload_notices,
+)
 
 HOOKS = HealthHooks(
     checks={
@@ -16,7 +20,7 @@ HOOKS = HealthHooks(
             floating_findings.check_address_serves,
             findings.check_every_entry_serves,
         ),
-        CheckStage.REQUESTS: (findings.check_orders_followed, findings.check_error_rate),
+        CheckStage.REQUESTS: (findings.check_orders_followed, findings.check_error_rate, check_overload),
         CheckStage.RESERVES: (
             findings.check_second_entry,
             dns_findings.check_two_nodes_probe,

@@ -32,7 +32,7 @@ from flightmode.model.monitoring.history_record import (
 from flightmode.model.traffic.customer_verdict import CustomerVerdict, HarmCause, HarmCauses
 from flightmode.model.traffic.proxy_traffic import PoolQueue, PoolTraffic, ProxyTraffic
 from flightmode.model.traffic.traffic_totals import ProxyPause, TrafficTotals
-from flightmode.model.web.access_log import HeavyTraffic
+from flightmode.model.web.scheduler_report import HeavyTraffic, SchedulerReport
 from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.parts.history.api.routes import RecordRoutes
 from flightmode.parts.history.api.state_change_buffer import ChangeTracker
@@ -465,7 +465,11 @@ async def test_a_finding_s_heavy_client_is_recorded_once_also_if_it_is_known_lat
     )
     await node.round(5)
     for percent in (80, 90):
-        overviews.append(shop.reports("web1", heavy_client=HeavyTraffic("203.0.113.9", 50, percent)).seen)
+        overviews.append(
+            shop.reports(
+                "web1", scheduler=SchedulerReport(hurt=1, client=HeavyTraffic("203.0.113.9", 50, percent))
+            ).seen
+        )
         await node.round(5)
     findings = of(await node.round(5), HistoryEventKind.FINDING)
     unnamed, named = (event.text for event in findings if event.code == "FM747")
@@ -474,7 +478,7 @@ async def test_a_finding_s_heavy_client_is_recorded_once_also_if_it_is_known_lat
 
 
 async def test_the_heavy_statement_is_recorded_beside_the_heavy_client(node: Node) -> None:
-    shop = SHOP.reports("web1", heavy_client=HeavyTraffic("203.0.113.9", 50, 80))
+    shop = SHOP.reports("web1", scheduler=SchedulerReport(hurt=1, client=HeavyTraffic("203.0.113.9", 50, 80)))
     full_pool = PoolTraffic("shop", "app", queue=PoolQueue(waiting=3, oldest_wait_s=20))
     proxies = (Heard("web1", 0.0, ProxyTraffic(pools=(full_pool,))),)
     causes = [HarmCauses()]
@@ -495,17 +499,19 @@ async def test_the_heavy_statement_is_recorded_beside_the_heavy_client(node: Nod
 
 
 async def test_absorbed_overload_is_recorded_with_its_page_and_its_later_client(node: Node) -> None:
-    shop = SHOP.reports("web1", refused=800, served_ordinary=80, heavy_page=HeavyTraffic("/report/*", 50, 70))
+    page = HeavyTraffic("GET /report/*", 50, 70, hurt=40, is_usual=False)
+    flood = SchedulerReport(requests=500, hurt=40, queued_s=30.0, page=page)
+    shop = SHOP.reports("web1", scheduler=flood)
     overviews = [shop.seen]
     node.inbox.part_reports.append(
         lambda evidence: replace(evidence, expected=shop.evidence.expected, entry=SiteFacts(overviews[-1]))
     )
     await node.round(5)
-    overviews.append(shop.reports("web1", heavy_client=HeavyTraffic("203.0.113.9", 50, 60)).seen)
+    overviews.append(shop.reports("web1", scheduler=replace(flood, client=HeavyTraffic("203.0.113.9", 50, 60))).seen)
     await node.round(5)
     overviews.append(SHOP.seen)
     recorded = await node.round(5)
     first, second = (event.text for event in of(recorded, HistoryEventKind.FINDING) if event.code == "FM762")
-    assert first.endswith("the page /report/* had 70 % (50 requests).")
-    assert "the client 203.0.113.9 had 60 % (50 requests) and the page /report/*" in second
+    assert first.endswith("the page GET /report/* had 70 % (50 requests).")
+    assert "the client 203.0.113.9 had 60 % (50 requests) and the page GET /report/*" in second
     assert "FM762" in [event.code for event in of(recorded, HistoryEventKind.FINDING_GONE)]

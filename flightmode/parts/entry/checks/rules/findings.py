@@ -12,7 +12,6 @@ from flightmode.health.finding import Finding, Level
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.web.entry import PLANNED_S, EntryReport, dns_record_type
 from flightmode.parts.entry.dns.rules.findings import LONGEST_TTL_S
-from flightmode.parts.entry.haproxy.rules.lanes_findings import is_overload_absorbed
 from flightmode.parts.entry.haproxy.rules.stats import NOT_CHECKED_YET
 from flightmode.parts.entry.state.rules.overview import (
     REPORT_FRESH_S,
@@ -223,20 +222,10 @@ def check_error_rate(facts: HealthFacts) -> Iterator[Finding]:
         if _has_high_error_rate(report):
             text = f"{report.failed} of the last {report.requests} requests at the entry on {name} got a server error"
             yield lacks.RequestsFail.build_finding(text, name)
-        elif _refuses_ordinary_customers(report):
-            total = report.requests + report.refused
-            text = f"the entry on {name} refused {report.refused} of the last {total} requests because of overload"
-            yield lacks.RequestsFail.build_finding(text, name)
 
 
 def _has_high_error_rate(report: EntryReport) -> bool:
     return report.failing_s >= _LASTS_S and report.failed >= max(_ENOUGH, _SHARE * report.requests)
-
-
-def _refuses_ordinary_customers(report: EntryReport) -> bool:
-    """A request is refused only after a long wait, so this has already lasted."""
-    is_large_share = report.refused >= max(_ENOUGH, _SHARE * (report.requests + report.refused))
-    return is_large_share and not is_overload_absorbed(report)
 
 
 def check_second_entry(facts: HealthFacts) -> Iterator[Finding]:

@@ -55,7 +55,10 @@ def render_scheduler_route(settings: EntrySettings, backend: str, app: str, choi
 !{{ fe_name from-scheduler }} !{health} !{{ pathq -m reg {quote_word(_ODD_TARGET)} }}
     http-request del-header {HEADER}
     http-request set-header {HEADER} {quote_word(route)} if scheduled
-    http-response deny deny_status 503 if {{ res.hdr({UNANSWERED_HEADER}) -m str refused }}
+    # The mark stays, so that the entry which the customer has reached denies it too, and counts it as a refusal.
+    http-response set-var(txn.refused) bool(1) if {{ res.hdr({UNANSWERED_HEADER}) -m str refused }}
+    http-response deny deny_status 503 if {{ var(txn.refused) -m found }}
+    http-after-response set-header {UNANSWERED_HEADER} refused if {{ var(txn.refused) -m found }}
     use-server {SERVER} if scheduled
     server {SERVER} {quote_socket(settings, SOCKET)} weight 0 pool-max-conn 0"""
 

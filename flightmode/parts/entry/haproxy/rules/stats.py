@@ -9,6 +9,7 @@ from flightmode.model.web.entry import AppState, EntryRequests
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, HaproxyWorkers
 from flightmode.parts.entry.haproxy.rules.config import (
+    APPS,
     CUSTOMERS,
     LAST_RESORT,
     LOCAL,
@@ -137,15 +138,11 @@ def _describe_down_reason(row: HaproxyStatsRow) -> str:
 
 @dataclass(frozen=True, slots=True)
 class RequestInterval:
-    """The customers' requests that ended between two samples."""
+    """The customers' requests that ended between two samples, without those that a scheduler has refused."""
 
     began_s: float
     requests: int
     failed: int
-    refused: int = 0
-    """By the heavy lane.  The two counts above leave these out."""
-    served_ordinary: int = 0
-    queued_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +152,6 @@ class WorkerTotals:
     requests: int = 0
     failed: int = 0
     refused: int = 0
-    served_ordinary: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +218,6 @@ def _subtract_totals(
     requests = 0
     failed = 0
     refused = 0
-    served_ordinary = 0
     for pid, latest in totals.items():
         earlier = before.get(pid, WorkerTotals())
         if latest.requests < earlier.requests:
@@ -231,12 +226,12 @@ def _subtract_totals(
         requests += latest.requests - earlier.requests
         failed += max(latest.failed - earlier.failed, 0)
         refused += max(latest.refused - earlier.refused, 0)
-        served_ordinary += latest.served_ordinary - earlier.served_ordinary
     refused = min(refused, failed)
-    return RequestInterval(began_s, requests - refused, failed - refused, refused, served_ordinary)
+    return RequestInterval(began_s, requests - refused, failed - refused)
 
 
 def _worker_request_totals(worker: HaproxyWorker) -> WorkerTotals:
     rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, WRITING_CUSTOMERS, BODIES)]
     answered = sum(row.answered for row in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
-    return WorkerTotals(answered, sum(row.failed for row in rows))
+    refused = worker.rows.get(APPS, HaproxyStatsRow()).denied
+    return WorkerTotals(answered, sum(row.failed for row in rows), refused)

@@ -119,6 +119,13 @@ def test_a_worker_that_was_silent_does_not_count_twice() -> None:
     assert sums(update_request_counts(counts, HaproxyWorkers(current, (old,)), 10)) == (0, 0)
 
 
+def test_the_refusals_of_a_scheduler_are_no_failed_requests_even_if_another_worker_has_made_them() -> None:
+    counts = update_request_counts(RequestCounts(), HaproxyWorkers(HaproxyWorker(1, {})), 0)
+    old = HaproxyWorker(1, {"customers": HaproxyStatsRow(answered=100, failed=42)})
+    current = HaproxyWorker(2, {"apps": HaproxyStatsRow(denied=40)})
+    assert sums(update_request_counts(counts, HaproxyWorkers(current, (old,)), 5)) == (60, 2)
+
+
 def test_counts_cover_at_most_a_minute() -> None:
     counts = counts_after(*({1: (number, number)} for number in range(20)))
     assert (sums(counts), counts.window_s, counts.failing_s) == ((12, 12), 60, 95)

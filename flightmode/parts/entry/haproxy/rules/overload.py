@@ -1,0 +1,129 @@
+"""Judges a scheduler's report: are customers hurt, and what is the cause?  Pure.
+
+The requests of a *flood* are no customers'.  A flood comes from one client or asks for one page.  But one address may
+be an office or a CDN, and one page may be the main page or the checkout.  So it takes more evidence than a large share.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from flightmode.model.web.scheduler_report import HeavyTraffic, SchedulerReport
+
+_QUEUED_S: Final = 20.0
+"""A shorter queue may be a burst, a deploy, or the wait for a failover."""
+_LASTING_S: Final = 90.0
+"""One such event stays in the reports for a minute after its end."""
+_ENOUGH: Final = 10
+"""Fewer requests in a minute may be one visitor's."""
+_SOME: Final = 0.1
+_MANY: Final = 0.25
+_MOST: Final = 0.5
+"""For a single page or client.  The time of one page may vary so much that many of its requests are always late."""
+_CAUSE_PERCENT: Final = 67
+_HURT_PER_SERVED: Final = 10
+"""A site whose main page hangs still answers a few requests, such as those for `robots.txt`."""
+
+
+class Cause(Enum):
+    """What takes the application's time."""
+
+    CLIENT = auto()
+    PAGE = auto()
+    GROWTH = auto()
+    """The site's usual mix of pages and clients."""
+
+
+@dataclass(frozen=True, slots=True)
+class Overload:
+    """More work than one machine's application can do."""
+
+    cause: Cause
+    is_absorbed: bool
+    """Whether only a flood's own requests suffer.  Otherwise customers are hurt."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Group:
+    """Some of the last minute's requests."""
+
+    requests: int
+    hurt: int
+
+    def has_hurt_share(self, share: float) -> bool:
+        return self.hurt >= max(_ENOUGH, share * self.requests)
+
+
+def judge_overload(report: SchedulerReport) -> Overload | None:
+    """Return the overload, or None if there is none worth a message."""
+    if not is_strained(report):
+        return None
+    suspects = list(_list_suspects(report))
+    for cause, heavy in suspects:
+        others = _count_others(report, heavy)
+        if _is_flood(cause, heavy, others) and not _suffers(report, others):
+            return Overload(cause, is_absorbed=True)
+    is_suspect_hurt = any(_is_mostly_hurt(heavy) for _, heavy in suspects)
+    if (is_suspect_hurt and _is_going_on(report)) or any(_suffers(report, group) for group in _list_groups(report)):
+        causes = (cause for cause, heavy in suspects if cause is Cause.CLIENT or not _is_main_page(report, heavy))
+        return Overload(next(causes, Cause.GROWTH), is_absorbed=False)
+    return None
+
+
+def is_strained(report: SchedulerReport) -> bool:
+    """Whether requests had to wait for much of the minute, and more than a few were hurt."""
+    return report.queued_s >= _QUEUED_S and not is_calm(report)
+
+
+def is_calm(report: SchedulerReport) -> bool:
+    """Whether at most a few requests were hurt, as on an ordinary day."""
+    if any(group.has_hurt_share(_SOME) for group in _list_groups(report)):
+        return False
+    return not any(_is_mostly_hurt(heavy) for _, heavy in _list_suspects(report))
+
+
+def _list_suspects(report: SchedulerReport) -> Iterator[tuple[Cause, HeavyTraffic]]:
+    """Yield the client first, because one client's flood has a heavy page too."""
+    for cause, heavy in ((Cause.CLIENT, report.client), (Cause.PAGE, report.page)):
+        if heavy is not None and heavy.percent >= _CAUSE_PERCENT:
+            yield cause, heavy
+
+
+def _list_groups(report: SchedulerReport) -> Iterator[_Group]:
+    """Yield all requests, and those beside each suspect, whose number could hide them."""
+    yield _Group(report.requests, report.hurt)
+    yield from (_count_others(report, heavy) for _, heavy in _list_suspects(report))
+
+
+def _count_others(report: SchedulerReport, heavy: HeavyTraffic) -> _Group:
+    return _Group(report.requests - heavy.requests, report.hurt - heavy.hurt)
+
+
+def _is_mostly_hurt(heavy: HeavyTraffic) -> bool:
+    return _Group(heavy.requests, heavy.hurt).has_hurt_share(_MOST)
+
+
+def _is_going_on(report: SchedulerReport) -> bool:
+    """Whether this is more than the trace of a stall that has ended."""
+    return report.waiting > 0 or report.strained_s >= _LASTING_S
+
+
+def _suffers(report: SchedulerReport, group: _Group) -> bool:
+    share = _SOME if report.strained_s >= _LASTING_S else _MANY
+    return _is_going_on(report) and group.has_hurt_share(share)
+
+
+def _is_flood(cause: Cause, heavy: HeavyTraffic, others: _Group) -> bool:
+    is_new = heavy.is_usual is False
+    has_others_served = (others.requests - others.hurt) * _HURT_PER_SERVED >= heavy.hurt
+    if cause is Cause.CLIENT:
+        return is_new or has_others_served
+    # A request that may write is somebody's order or login.
+    method, _, target = heavy.name.partition(" ")
+    return is_new and has_others_served and method in ("GET", "HEAD") and target.partition("?")[0] != "/"
+
+
+def _is_main_page(report: SchedulerReport, page: HeavyTraffic) -> bool:
+    """Whether it is the busiest page on any day.  The scheduler makes that one wait first, also under plain growth."""
+    return bool(page.is_usual) and page.requests >= _MANY * report.requests
