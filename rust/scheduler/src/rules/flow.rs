@@ -61,26 +61,59 @@ pub struct Flow {
     pub running: BTreeMap<u64, f64>,
     pub usual: UsualTime,
     /// How long a response takes after its first byte.
-    pub body_s: f64,
+    body_s: f64,
     pub arrivals: FadingSum,
+    pub ends: FadingSum,
     /// Arrivals less starts.  It stays near 0 for clients that wait for one answer before they ask again.
     pub surplus: FadingSum,
     /// When the latest request started that was answered in time, and when that answer came.
     pub in_time: (f64, f64),
     pub used_s: f64,
+    /// When an answer last showed no sign of having waited inside the application.
+    pub prompt_s: f64,
+    /// How long the last requests have held their slots, whatever the cause.
+    held_s: f64,
     /// The age of the median running request, at the last tick.
     age_s: f64,
     is_stuck: bool,
+    /// None until the first response has ended.
+    usual_class: Option<Class>,
 }
 
 impl Flow {
-    /// Returns a flow that expects what this one has seen.
+    /// Returns a new flow that is taken for as quick or slow as this one, until it has an answer of its own.
     pub fn branch(&self) -> Self {
         Self {
-            usual: self.usual.clone(),
-            body_s: self.body_s,
+            usual_class: self.usual_class,
             ..Self::default()
         }
+    }
+
+    /// Takes the times of a response that has ended.  The delays of the heaviest flow count as its own.
+    pub fn note_end(&mut self, now_s: f64, held_s: f64, body_s: f64, is_heaviest: bool) {
+        self.ends.add(now_s, 1.0);
+        let gain = if self.held_s > 0.0 { 0.25 } else { 1.0 };
+        self.held_s += gain * (held_s - self.held_s);
+        self.body_s += gain * (body_s - self.body_s);
+        let usual_s = self.usual_duration_s().unwrap_or_default();
+        // The shortest requests end first, so those that still run count too.
+        let lately_s = self.expected_duration_s();
+        let duration_s = if is_heaviest && (lately_s > 4.0 * usual_s || self.usual.is_new()) {
+            lately_s
+        } else {
+            usual_s
+        };
+        // A flow near the border must not change its class all the time.
+        let border_s = if self.usual_class == Some(Class::Quick) {
+            1.5 * SLOW_S
+        } else {
+            SLOW_S
+        };
+        self.usual_class = Some(if duration_s > border_s {
+            Class::Slow
+        } else {
+            Class::Quick
+        });
     }
 
     pub fn usual_duration_s(&self) -> Option<f64> {
@@ -89,19 +122,32 @@ impl Flow {
 
     /// Returns how long a request will hold its slot.  In a steady flow, the median one is half through.
     pub fn expected_duration_s(&self) -> f64 {
-        self.usual_duration_s().unwrap_or_default().max(self.age_s)
+        self.held_s.max(self.age_s)
     }
 
     /// Whether nothing tells when its requests will end: it is new, or they take far longer than ever.
     pub fn is_unproven(&self) -> bool {
-        self.usual.mean_s().is_none() || self.is_stuck
+        self.usual_class.is_none() || self.is_stuck
+    }
+
+    /// Whether it always takes longer than a visitor would wait for a page, as a long poll or an export does.
+    pub fn is_long(&self) -> bool {
+        self.usual_duration_s() > Some(PATIENCE_S)
+    }
+
+    pub fn is_new(&self) -> bool {
+        self.usual.mean_s().is_none()
+    }
+
+    pub fn is_usually_quick(&self) -> bool {
+        self.usual_class == Some(Class::Quick)
     }
 
     pub fn class(&self) -> Class {
-        if self.is_unproven() || self.usual_duration_s() > Some(SLOW_S) {
-            Class::Slow
-        } else {
+        if self.is_usually_quick() && !self.is_stuck {
             Class::Quick
+        } else {
+            Class::Slow
         }
     }
 
@@ -120,6 +166,10 @@ impl Flow {
         self.is_stuck = self.age_s > overdue_s && now_s - self.in_time.1 > SLOW_S;
     }
 
+    pub fn has_growing_queue(&self, now_s: f64) -> bool {
+        self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s)
+    }
+
     /// Returns the waiting request to start next.
     ///
     /// That is the oldest, unless the queue stands.  Then the oldest would be answered too late, and so would each
@@ -129,10 +179,10 @@ impl Flow {
         let (oldest, arrived_s) = self.waiting.first_key_value()?;
         let (newest, _) = self.waiting.last_key_value()?;
         let waited_s = now_s - arrived_s;
-        let duration_s = self.usual_duration_s().unwrap_or_default();
-        let is_growing = self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s);
-        let is_hopeless = senders == Senders::Visitors && waited_s + duration_s > PATIENCE_S;
-        let prefers_newest = duration_s < PATIENCE_S && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
+        let is_growing = self.has_growing_queue(now_s);
+        let is_hopeless =
+            senders == Senders::Visitors && waited_s + self.usual.late_after_s().unwrap_or_default() > 0.8 * PATIENCE_S;
+        let prefers_newest = !self.is_long() && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
         Some(if prefers_newest { *newest } else { *oldest })
     }
 }

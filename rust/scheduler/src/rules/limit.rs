@@ -36,12 +36,13 @@ impl<T> IndexMut<Class> for ByClass<T> {
 pub const FIRST_LIMIT: f64 = 15.0;
 const HIGHEST_LIMIT: f64 = 10_000.0;
 const CUT: f64 = 0.9;
+/// Of the load at which requests became late.
+const LOW_LOAD: f64 = 0.6;
 /// What the load has shown is remembered for between one and two such periods.
 const MEMORY_S: f64 = 300.0;
 /// Cuts that follow each other within this time belong to one episode.
 const EPISODE_GAP_S: f64 = 3.0;
-/// A delay above this has hurt.  The next try at a higher load then waits `PAUSE_PER_HARM` times as long.
-const HARM_S: f64 = 0.7;
+/// After visitors were hurt, the next try at a higher load waits so many times their delay.
 const PAUSE_PER_HARM: f64 = 100.0;
 const LONGEST_PAUSE_S: f64 = 300.0;
 /// A class that has had no queue for this long is not flooded.
@@ -111,6 +112,8 @@ pub struct Limit {
     used: Peak,
     /// The highest load beside which a request was answered in time.
     proven: Peak,
+    /// The same since the last cut.  The limit returns to it quickly.
+    record: usize,
     episode: Option<Episode>,
     cut_s: f64,
     queued_s: f64,
@@ -125,6 +128,7 @@ impl Limit {
             lowest: if class == Class::Quick { 4.0 } else { 1.0 },
             used: Peak::default(),
             proven: Peak::default(),
+            record: 0,
             episode: None,
             cut_s: f64::NEG_INFINITY,
             queued_s: f64::NEG_INFINITY,
@@ -146,8 +150,29 @@ impl Limit {
         load as f64 > self.lowest && (had_queue || load > self.proven.get())
     }
 
-    pub fn note_in_time(&mut self, now_s: f64, load: usize) {
+    /// Whether this load is well below the one at which requests have lately become late.
+    pub fn is_light(&self, now_s: f64, load: usize) -> bool {
+        self.episode
+            .as_ref()
+            .is_some_and(|episode| self.is_measured(now_s) && load as f64 <= LOW_LOAD * episode.first_load as f64)
+    }
+
+    pub fn record(&self) -> usize {
+        self.record
+    }
+
+    /// Takes over what an earlier scheduler has seen.
+    pub fn recall(&mut self, record: usize) {
+        self.record = record;
+    }
+
+    pub fn has_had_queue(&self, now_s: f64) -> bool {
+        now_s - self.queued_s <= CALM_S
+    }
+
+    pub fn note_harmless(&mut self, now_s: f64, load: usize) {
         self.proven.note(now_s, load);
+        self.record = self.record.max(load);
     }
 
     /// Follows the load at each tick.  Room that nobody uses is given up, so that a flood can't take it at once.
@@ -156,7 +181,7 @@ impl Limit {
         self.requests = self.requests.min(FIRST_LIMIT.max(2.0 * self.used.get() as f64));
         if has_queue {
             self.queued_s = now_s;
-        } else if now_s - self.queued_s > CALM_S {
+        } else if !self.has_had_queue(now_s) {
             self.paused_until_s = f64::NEG_INFINITY;
         }
     }
@@ -186,10 +211,26 @@ impl Limit {
         }
         self.requests = self.requests.min((CUT * load as f64).floor().max(self.lowest));
         self.cut_s = now_s;
+        self.record = self.record.min(self.get());
+    }
+
+    /// A visitor was hurt, who would not have been at `safe_load`.
+    pub fn note_harm(&mut self, now_s: f64, started_s: f64, safe_load: usize, delay_s: f64) {
+        if self
+            .episode
+            .as_ref()
+            .is_some_and(|episode| started_s < episode.late_s + EPISODE_GAP_S)
+        {
+            self.requests = self.requests.min((safe_load as f64).max(self.lowest));
+            self.proven.periods = self.proven.periods.map(|proven| proven.min(safe_load));
+            self.paused_until_s = self
+                .paused_until_s
+                .max(now_s + LONGEST_PAUSE_S.min(PAUSE_PER_HARM * delay_s));
+        }
     }
 
     /// Takes the delay of a late answer.  Returns true if the cuts have proved useless, and are taken back.
-    pub fn note_delay(&mut self, now_s: f64, started_s: f64, load: usize, delay_s: f64) -> bool {
+    pub fn note_delay(&mut self, started_s: f64, load: usize, delay_s: f64) -> bool {
         let Some(episode) = self
             .episode
             .as_mut()
@@ -197,15 +238,10 @@ impl Limit {
         else {
             return false;
         };
-        if delay_s > HARM_S {
-            self.paused_until_s = self
-                .paused_until_s
-                .max(now_s + LONGEST_PAUSE_S.min(PAUSE_PER_HARM * delay_s));
-        }
         let share = load as f64 / episode.first_load as f64;
         if share > 0.8 {
             episode.delay_at_first_load.add(delay_s);
-        } else if share <= 0.6 && started_s > episode.began_s {
+        } else if share <= LOW_LOAD && started_s > episode.began_s {
             episode.delay_at_low_load.add(delay_s);
         }
         let delays = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));

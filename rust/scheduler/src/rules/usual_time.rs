@@ -2,7 +2,7 @@
 
 /// The least delay that counts as late.  A busy computer causes smaller ones.
 const LEAST_DELAY_S: f64 = 0.15;
-/// So many answers make the first estimate, however loaded the application is.
+/// With fewer answers, the estimate is a guess.
 const FIRST_SAMPLES: u32 = 8;
 /// The estimate follows a change within about this time, so an overload does not become the norm.
 const MEMORY_S: f64 = 60.0;
@@ -11,9 +11,9 @@ const FAST_GAIN: f64 = 0.125;
 /// How far an answer that took longer than usual can be believed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trust {
-    /// Requests wait, so the load may be the cause.
+    /// The load may be the cause.
     None,
-    /// Nothing waits.
+    /// Nothing points to the load.
     Some,
     /// The load is known not to be the cause.
     Full,
@@ -26,17 +26,27 @@ pub struct UsualTime {
     deviation_s: f64,
     samples: u32,
     sampled_s: f64,
+    was_late: bool,
 }
 
 impl UsualTime {
+    pub fn is_new(&self) -> bool {
+        self.samples < FIRST_SAMPLES
+    }
+
     pub fn mean_s(&self) -> Option<f64> {
         (self.samples > 0).then_some(self.mean_s)
+    }
+
+    /// Whether an answer shows no sign of having waited inside the application.
+    pub fn is_prompt(&self, took_s: f64) -> bool {
+        self.samples == 0 || took_s <= self.mean_s + self.deviation_s / 2.0 + LEAST_DELAY_S / 3.0
     }
 
     /// Returns after how long an answer is late.
     pub fn late_after_s(&self) -> Option<f64> {
         self.mean_s()
-            .map(|mean_s| mean_s + 3.0 * self.deviation_s + LEAST_DELAY_S.max(mean_s / 2.0))
+            .map(|mean_s| mean_s + 2.0 * self.deviation_s + LEAST_DELAY_S.max(mean_s / 4.0))
     }
 
     pub fn learn(&mut self, now_s: f64, took_s: f64, trust: Trust) {
@@ -46,18 +56,15 @@ impl UsualTime {
             self.samples = 1;
             return;
         };
-        let is_quicker = took_s < self.mean_s - self.deviation_s;
-        let is_new = self.samples < FIRST_SAMPLES;
-        let slow_gain = (elapsed_s / MEMORY_S)
-            .max(1.0 / f64::from(self.samples + 1))
-            .min(FAST_GAIN);
+        let was_late = std::mem::replace(&mut self.was_late, took_s > late_after_s);
         let gain = match trust {
-            Trust::None if took_s > late_after_s => return,
-            _ if is_new => 1.0 / f64::from(self.samples + 1),
-            Trust::Full => FAST_GAIN,
-            Trust::None if !is_quicker => return,
-            _ => slow_gain,
+            Trust::None if self.is_new() && !self.was_late => 0.0,
+            Trust::None => return,
+            // A single slow answer may be chance.
+            Trust::Full if was_late => FAST_GAIN,
+            Trust::Full | Trust::Some => (elapsed_s / MEMORY_S).min(FAST_GAIN),
         };
+        let gain = gain.max(1.0 / f64::from(self.samples + 1));
         // One stall must not spoil the estimate.
         let error_s = took_s.min(2.0 * late_after_s) - self.mean_s;
         self.mean_s += gain * error_s;

@@ -1,0 +1,197 @@
+//! Turns answers and overdue requests into votes, and raises the limits while requests wait.
+
+use super::capacity::Load;
+use super::flow::{Flow, FlowKey};
+use super::limit::{ByClass, CLASSES, Class, FIRST_LIMIT};
+use super::tally::Share;
+use super::{HELD_PER_FREE, Id, PATIENCE_S, RAMP_PER_S, Request, Run, Scheduler};
+
+/// Up to this limit the ramp goes on while hardly anybody else asks, as for the long polls of a quiet site.
+const QUIET_LIMIT: f64 = 80.0;
+const QUIET_PER_S: f64 = 2.0;
+
+impl Scheduler {
+    /// The application has begun its response.
+    pub fn answer(&mut self, now_s: f64, id: Id) {
+        let Some(Request {
+            flow: key,
+            client,
+            run: Some(run),
+            ..
+        }) = self.requests.get_mut(&id)
+        else {
+            return;
+        };
+        run.answered_s = Some(now_s);
+        let (key, client, run) = (key.clone(), *client, *run);
+        let took_s = now_s - run.started_s;
+        let usual = &self.flows[&key].usual;
+        let delay_s = took_s - usual.mean_s().unwrap_or(took_s);
+        let is_late = usual.late_after_s().map(|late_after_s| took_s > late_after_s);
+        let is_prompt = usual.is_prompt(took_s);
+        let may_vote = self.may_vote(now_s, &key);
+        if is_prompt && may_vote {
+            self.capacity.note_prompt_answer(now_s, run.load);
+        }
+        if let Some(is_late) = is_late.filter(|_| may_vote && !run.has_voted_late) {
+            self.vote(now_s, &key, run, is_late);
+        }
+        if is_late == Some(true) && (may_vote || run.has_voted_late) {
+            let slow_flows = self
+                .active
+                .iter()
+                .map(|key| &self.flows[key])
+                .filter(|flow| !flow.is_usually_quick());
+            let slowest_s = slow_flows
+                .map(|flow| flow.usual_duration_s().unwrap_or(f64::INFINITY))
+                .fold(0.0, f64::max);
+            self.capacity
+                .note_delay(now_s, run.started_s, run.load, delay_s, slowest_s);
+        }
+        self.note_cost(&key, client, run, took_s);
+        let trust = self.capacity.weigh_answer(
+            now_s,
+            run.started_s,
+            run.load,
+            is_late == Some(true),
+            may_vote || run.has_voted_late,
+        );
+        let flow = self.flow_mut(&key);
+        flow.usual.learn(now_s, took_s, trust);
+        if is_prompt {
+            flow.prompt_s = now_s;
+        }
+        if is_late != Some(true) {
+            flow.in_time = (flow.in_time.0.max(run.started_s), now_s);
+        }
+    }
+
+    /// Returns the running requests that may be to blame if the next one is late.
+    ///
+    /// While requests are late, a quick page that is stuck is a victim, and does not add to the slow ones.
+    pub(super) fn count_suspects(&self, load: Load) -> ByClass<usize> {
+        let mut running = load.running;
+        for flow in self
+            .active
+            .iter()
+            .map(|key| &self.flows[key])
+            .filter(|_| !self.capacity.may_grow())
+        {
+            if flow.class() == Class::Slow && flow.is_usually_quick() && !flow.is_new() {
+                running[Class::Slow] -= flow.running.len();
+            }
+        }
+        running
+    }
+
+    fn may_vote(&self, now_s: f64, key: &FlowKey) -> bool {
+        let is_alone = self.others_voted_s.is_none_or(|voted_s| now_s - voted_s > PATIENCE_S);
+        (is_alone || self.heaviest.as_ref() != Some(key)) && !self.flows[key].is_long()
+    }
+
+    fn vote(&mut self, now_s: f64, key: &FlowKey, run: Run, is_late: bool) {
+        if self.heaviest.as_ref() != Some(key) {
+            self.others_voted_s = Some(now_s);
+        }
+        if is_late {
+            self.capacity.vote_late(now_s, key, run.started_s, run.load);
+        } else {
+            self.capacity.vote_in_time(now_s, key, run.started_s);
+        }
+    }
+
+    /// Lets overdue requests vote, and counts and refuses the delayed ones.  Returns whether a late voter still runs.
+    pub(super) fn look_at_requests(&mut self, now_s: f64, elapsed_s: f64) -> bool {
+        let mut is_overdue = false;
+        for id in self.requests.keys().copied().collect::<Vec<Id>>() {
+            let request = &self.requests[&id];
+            let key = request.flow.clone();
+            let open = Share {
+                open_s: elapsed_s,
+                ..Share::default()
+            };
+            self.tally.current(now_s).add(&key.page, request.client, open);
+            let (run, is_expired) = (request.run, now_s >= request.refused_s);
+            if !request.is_late && self.measure_delay_s(now_s, request) > PATIENCE_S {
+                self.request_mut(id).is_late = true;
+                self.tally.current(now_s).late += 1;
+                self.count_as_hurt(now_s, id);
+            }
+            match run {
+                None if is_expired => self.refuse(now_s, id),
+                Some(run)
+                    if run.answered_s.is_none()
+                        && self.heaviest.as_ref() != Some(&key)
+                        && !self.flows[&key].is_long() =>
+                {
+                    let late_after_s = self.flows[&key].usual.late_after_s().unwrap_or(f64::INFINITY);
+                    let is_late = now_s - run.started_s > late_after_s;
+                    is_overdue |= is_late;
+                    if is_late && !run.has_voted_late {
+                        self.request_mut(id).run = Some(Run {
+                            has_voted_late: true,
+                            ..run
+                        });
+                        self.vote(now_s, &key, run, true);
+                    }
+                }
+                _ => {}
+            }
+        }
+        is_overdue
+    }
+
+    /// Raises each limit that is used up, at the pace of the flow that may grow fastest.
+    pub(super) fn grow_limits(&mut self, now_s: f64, elapsed_s: f64, load: Load) {
+        for class in CLASSES
+            .into_iter()
+            .filter(|_| self.capacity.may_grow())
+            .collect::<Vec<Class>>()
+        {
+            let limit = &self.capacity.limits[class];
+            let running = load.running[class];
+            let flows = self.active.iter().map(|key| &self.flows[key]);
+            let waiting = flows.filter(|flow| flow.class() == class && !flow.waiting.is_empty());
+            let pace = waiting
+                .map(|flow| self.choose_pace(now_s, flow, running))
+                .max_by(f64::total_cmp);
+            if let Some(slots_per_s) =
+                pace.filter(|_| (running + 1) * (HELD_PER_FREE + 1) > limit.get() * HELD_PER_FREE)
+            {
+                self.capacity.limits[class].grow(now_s, running, slots_per_s * elapsed_s);
+            }
+        }
+    }
+
+    /// Returns by how many slots a second the limit grows for this flow.
+    ///
+    /// The pace follows the time that a request takes.  The starts are then spread over that time, and so are the ends.
+    /// So if the threads run out, the next one is free soon.
+    fn choose_pace(&self, now_s: f64, flow: &Flow, running: usize) -> f64 {
+        let limit = &self.capacity.limits[flow.class()];
+        let size = limit.get() as f64;
+        let is_unmeasured = !limit.is_measured(now_s);
+        if is_unmeasured && flow.class() == Class::Slow && running < limit.record() {
+            return size.max(RAMP_PER_S);
+        }
+        // A short queue can be served with little risk.  A flood could not be served anyway.
+        let is_short = 2 * flow.waiting.len() <= 3 * flow.running.len();
+        let is_flooded = flow.has_growing_queue(now_s) && now_s - flow.used_s < 1.0;
+        let boost = if is_short && !is_flooded { 3.0 } else { 1.0 };
+        if !flow.is_unproven() {
+            let duration_s = flow.expected_duration_s().max(0.1);
+            let caution = if now_s - flow.prompt_s < duration_s {
+                2.5 / boost
+            } else {
+                6.0
+            };
+            return (size / (caution * duration_s)).min(boost * flow.ends.per_s(now_s));
+        }
+        let is_quiet = self.arrivals.per_s(now_s) - flow.arrivals.per_s(now_s) < QUIET_PER_S;
+        match () {
+            () if is_unmeasured && size < if is_quiet { QUIET_LIMIT } else { FIRST_LIMIT } => RAMP_PER_S,
+            () if is_flooded => 0.0,
+            () => boost * size / (4.0 * flow.expected_duration_s().max(2.0)),
+        }
+    }
+}
