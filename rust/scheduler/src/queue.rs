@@ -16,11 +16,12 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn new() -> Rc<Self> {
+    pub fn new(slow_record: usize) -> Rc<Self> {
+        let scheduler = RefCell::new(Scheduler::new(slow_record));
         let began = Instant::now();
         Rc::new(Self {
             began,
-            scheduler: RefCell::default(),
+            scheduler,
             waiters: RefCell::default(),
             arrived: Notify::new(),
         })
@@ -47,6 +48,10 @@ impl Queue {
 
     pub fn hold(&self, duration: Duration) {
         self.apply(|scheduler, now_s| scheduler.hold(now_s, duration.as_secs_f64()));
+    }
+
+    pub fn slow_record(&self) -> usize {
+        self.scheduler.borrow().slow_record()
     }
 
     pub fn report(&self) -> Report {

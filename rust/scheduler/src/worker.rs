@@ -25,6 +25,9 @@ use crate::queue::Queue;
 use crate::supervisor::HEARTBEAT;
 
 const RETURN_SOCKET: &str = "scheduler-return.sock";
+/// Has `Scheduler::slow_record`, for the next worker.
+const RECORD_FILE: &str = "scheduler.record";
+const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// As HAProxy's `hard-stop-after`.  One WebSocket would keep an old worker for ever.
 const LONGEST_STAY: Duration = Duration::from_hours(24);
 
@@ -45,8 +48,12 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
         std::process::abort();
     }));
     let (is_busy, mut all_ended) = mpsc::channel(1);
+    let record_file = run_dir.join(RECORD_FILE);
+    let slow_record = std::fs::read_to_string(&record_file)
+        .ok()
+        .and_then(|text| text.parse().ok());
     let worker = Worker {
-        queue: Queue::new(),
+        queue: Queue::new(slow_record.unwrap_or_default()),
         return_socket: Rc::new(run_dir.join(RETURN_SOCKET)),
         _is_busy: is_busy,
     };
@@ -56,6 +63,7 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
     let listener = UnixListener::from_std(listener)?;
     tokio::select! {
         () = worker.keep_accepting(&listener) => {}
+        () = keep_saving_record(&worker.queue, &record_file) => {}
         outcome = send_heartbeats() => outcome?,
     }
     refuse_connections(listener, &worker)?;
@@ -74,6 +82,19 @@ fn refuse_connections(listener: UnixListener, worker: &Worker) -> io::Result<()>
         spawn_local(worker.clone().serve_connection(UnixStream::from_std(stream)?));
     }
     Ok(())
+}
+
+async fn keep_saving_record(queue: &Queue, file: &Path) {
+    let mut saved = queue.slow_record();
+    loop {
+        sleep(SAVE_EVERY).await;
+        let record = queue.slow_record();
+        if record != std::mem::replace(&mut saved, record)
+            && let Err(error) = std::fs::write(file, record.to_string())
+        {
+            eprintln!("flightmode-scheduler: {}: {error}", file.display());
+        }
+    }
 }
 
 /// Returns when the supervisor has gone.

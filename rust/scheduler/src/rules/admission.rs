@@ -99,8 +99,7 @@ impl Scheduler {
             });
             let flow = visitors
                 .filter(|_| senders != Senders::Costly)
-                .map(Flow::branch)
-                .unwrap_or_default();
+                .map_or_default(Flow::branch);
             self.flows.insert(key.clone(), flow);
         }
         key

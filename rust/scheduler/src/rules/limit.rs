@@ -32,7 +32,7 @@ impl<T> IndexMut<Class> for ByClass<T> {
     }
 }
 
-/// With this limit, one slow page gets 12 slots.  A pool of 15 connections, SQLAlchemy's default, then has some left.
+/// With this limit, one slow page gets 12 slots.  A pool of 15 connections, a common default, then has some left.
 pub const FIRST_LIMIT: f64 = 15.0;
 const HIGHEST_LIMIT: f64 = 10_000.0;
 const CUT: f64 = 0.9;
@@ -244,8 +244,8 @@ impl Limit {
         } else if share <= LOW_LOAD && started_s > episode.began_s {
             episode.delay_at_low_load.add(delay_s);
         }
-        let delays = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));
-        let is_useless = delays.is_some_and(|(first_s, now_s)| now_s >= 0.8 * first_s);
+        let both_means = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));
+        let is_useless = both_means.is_some_and(|(first_s, now_s)| now_s >= 0.8 * first_s);
         if is_useless {
             self.requests = episode.limit_before;
             self.episode = None;

@@ -1,6 +1,6 @@
 //! A web server, its clients and the scheduler's rules, in virtual time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 
@@ -49,7 +49,7 @@ pub enum Senders {
     Programs { count: usize, addresses: u32 },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Traffic {
     /// `{slug}` stands for a random word.
     pub path: &'static str,
@@ -122,7 +122,7 @@ pub struct World<'a> {
     random: Random,
     now_s: f64,
     jobs: BTreeMap<Id, Job>,
-    waiting: BTreeMap<Id, ()>,
+    waiting: BTreeSet<Id>,
     processes: Vec<Process>,
     pub visits: Vec<Visit>,
     pub report: Report,
@@ -136,7 +136,7 @@ impl<'a> World<'a> {
             random: Random(seed),
             now_s: 0.0,
             jobs: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            waiting: BTreeSet::new(),
             processes: (0..site.server.processes).map(|_| Process::default()).collect(),
             visits: Vec::new(),
             report: Report::default(),
@@ -158,8 +158,7 @@ impl<'a> World<'a> {
         world.report = world
             .scheduler
             .as_ref()
-            .map(|scheduler| scheduler.report(world.now_s))
-            .unwrap_or_default();
+            .map_or_default(|scheduler| scheduler.report(world.now_s));
         world
     }
 
@@ -221,7 +220,7 @@ impl<'a> World<'a> {
         if let Some(scheduler) = &mut self.scheduler {
             let id = scheduler.arrive(self.now_s, &arrival);
             self.jobs.insert(id, job);
-            self.waiting.insert(id, ());
+            self.waiting.insert(id);
             self.call(|_, _| ());
         } else {
             let id = job.visit as Id;
@@ -235,7 +234,7 @@ impl<'a> World<'a> {
         call(scheduler, self.now_s);
         for (id, verdict) in scheduler.take_verdicts() {
             assert!(
-                self.waiting.remove(&id).is_some(),
+                self.waiting.remove(&id),
                 "only a waiting request gets a verdict, and only one"
             );
             if verdict == Verdict::Start {
@@ -278,7 +277,7 @@ impl<'a> World<'a> {
             let Some(job) = self.jobs.get_mut(&id) else { continue };
             job.has_left = true;
             let copy = Job { ..*job };
-            if self.waiting.remove(&id).is_some() {
+            if self.waiting.remove(&id) {
                 self.jobs.remove(&id);
             }
             self.call(|scheduler, now_s| scheduler.leave(now_s, id));
