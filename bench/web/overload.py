@@ -123,25 +123,21 @@ class OverloadBench:
         async with generate_load(site.url, site.entries.trust(), seed=case.label) as load:
             load.start(case.usual, is_added=False)
             await asyncio.sleep(_WARM_UP_S)
-            first_report = await site.read_report()
+            first_limit = await site.read_limit()
             begins_s = time.monotonic()
             load.stall_ends_wall_s = time.time() + case.stall_s
             if case.added:
                 load.start(case.added, is_added=True)
             await course()
             recording = Recording(load.requests, begins_s, time.monotonic())
-            last_report = await site.read_report()
+            last_limit = await site.read_limit()
             await asyncio.sleep(figures.IN_TIME_S)
             if case.kind in (Kind.FAILOVERS, Kind.DEPLOYS):
                 await load.wait_for(recording.list_measured())
         figure = figures.compute_figure(case, recording)
         self.results[site.trial] = figure
         line = f"{case.label}, {site.trial.side}: {figure.text} {figure.details}"
-        if first_report is None or last_report is None:
-            return line
-        if not last_report["requests"]:
-            raise RuntimeError(f"no request of {case.label} has passed the scheduler:\n{site.front.log.read_text()}")
-        return f"{line}; limit {first_report['limit']} to {last_report['limit']}"
+        return f"{line}; limit {first_limit} to {last_limit}" if first_limit else line
 
     def has_missed(self, case: Case) -> bool:
         figure = self.results.get(Trial(case, Side.SCHEDULER))

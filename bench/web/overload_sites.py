@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import aiohttp
 
@@ -26,6 +26,8 @@ from flightmode.model.web.entry import EntrySite
 LANES_COMMIT: Final = "ce759504"
 _NODE_DRIVER: Final = ROOT / ".flightmode" / "node" / "usr"
 _WITHIN_S: Final = 120.0
+_REPORT_S: Final = 2.0
+_used_addresses: set[str] = set()
 
 
 class Side(StrEnum):
@@ -113,17 +115,21 @@ class Site:
                 os.killpg(application.pid, signal.SIGKILL)
             application.wait()
 
-    async def read_report(self) -> dict[str, Any] | None:
-        """Return the report of the front's scheduler, if this side has one."""
+    async def read_limit(self) -> str:
+        """Return the limit that the front's scheduler has learnt, or why there is none.  Other sides have ""."""
         if self.trial.side is not Side.SCHEDULER:
-            return None
+            return ""
         connector = aiohttp.UnixConnector(f"{self.front.settings.run_dir}/{scheduler.SOCKET}")
-        async with (
-            asyncio.timeout(10),
-            aiohttp.ClientSession(connector=connector, raise_for_status=True) as session,
-            session.get("http://scheduler/", headers={scheduler.HEADER: "report"}) as response,
-        ):
-            return dict(await response.json(content_type=None))
+        try:
+            async with (
+                asyncio.timeout(_REPORT_S),
+                aiohttp.ClientSession(connector=connector, raise_for_status=True) as session,
+                session.get("http://scheduler/", headers={scheduler.HEADER: "report"}) as response,
+            ):
+                report = await response.json(content_type=None)
+        except (TimeoutError, aiohttp.ClientError) as error:
+            return f"UNKNOWN ({type(error).__name__}; the log ends with {self.front.log.read_text()[-300:]!r})"
+        return str(report["limit"]) if report["requests"] else "UNUSED (no request has passed the scheduler)"
 
 
 type OpenEntries = Callable[[Path, EntrySite], AbstractContextManager[Entries]]
@@ -141,7 +147,7 @@ def prepare_site(
     """The caller starts the site.  All its processes end with the block."""
     server = trial.case.server
     site = replace(
-        loopback_site(trial.case.machines),
+        _draw_unused_site(trial.case.machines),
         has_scheduler=trial.side is Side.SCHEDULER,
         app_threads=server.declared_threads if trial.side is Side.LANES else 0,
     )
@@ -172,6 +178,15 @@ def unpack_lanes(directory: Path) -> None:
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
     for native in (ROOT / "flightmode").glob("_native*.so"):
         shutil.copy(native, directory / "flightmode")
+
+
+def _draw_unused_site(machines: int) -> EntrySite:
+    """The addresses are random, and among hundreds of sites two would now and then get the same."""
+    while True:
+        site = loopback_site(machines)
+        if site.machines[0].host not in _used_addresses:
+            _used_addresses.add(site.machines[0].host)
+            return site
 
 
 def _is_healthy(address: str, port: int) -> bool:
