@@ -8,6 +8,7 @@ contributing/benches.md has the method.  The status is 1 if the scheduler misses
 """
 
 import asyncio
+import gc
 import io
 import os
 import sys
@@ -33,6 +34,7 @@ from bench.web.overload_drawn import draw_case
 from bench.web.overload_figures import Figure, Recording
 from bench.web.overload_servers import SERVERS
 from bench.web.overload_sites import Programs, Side, Site, Trial, open_lone_entries, prepare_site, unpack_lanes
+from bench.web.overload_tls import build_resuming_context
 from bench.web.overload_waves import Wave, plan_waves
 from chaos import programs
 from flightmode.demo.cluster.host_names import DATABASES
@@ -67,17 +69,25 @@ class OverloadBench:
             with ThreadPoolExecutor(2 * (os.process_cpu_count() or 1)) as starter:
                 list(starter.map(Site.start, sites))
             started_s = time.monotonic()
+            # A collection that walks all imported modules would stop the clients.
+            gc.collect()
+            gc.freeze()
             lags_s: list[float] = []
             psutil.cpu_percent()
+            used_s = time.process_time()
             async with asyncio.TaskGroup() as tasks:
                 ticker = tasks.create_task(_record_lags(lags_s))
                 lines = await asyncio.gather(*self._begin_trials(tasks, sites))
                 ticker.cancel()
             busy_percent = psutil.cpu_percent()
+            run_s = time.monotonic() - started_s
+            own_share = (time.process_time() - used_s) / run_s
         lag_s = sorted(lags_s)[int(0.99 * len(lags_s))]
         print(*lines, sep="\n")
-        print(f"  {started_s - began_s:.0f} s to start, {time.monotonic() - started_s:.0f} s to run", end="")
-        print(f"; processors {busy_percent:.0f} % busy; 1 % of the clients' timers over {1000 * lag_s:.0f} ms late")
+        print(
+            f"  {started_s - began_s:.0f} s to start, {run_s:.0f} s to run, processors {busy_percent:.0f}% busy", end=""
+        )
+        print(f"; the clients took {own_share:.0%} of one, and 1% of their timers over {1000 * lag_s:.0f} ms too long")
         if lag_s > _MOST_LAG_S:
             print("  THE LOAD GENERATOR HAS LAGGED, so these figures are doubtful.  Lower --parallel or --rate.")
 
@@ -120,7 +130,8 @@ class OverloadBench:
         """Measure one site, and return its line."""
         case = site.trial.case
         await asyncio.sleep(delay_s)
-        async with generate_load(site.url, site.entries.trust(), seed=case.label) as load:
+        trust = await asyncio.to_thread(build_resuming_context, site.entries, site.front.address)
+        async with generate_load(site.url, trust, seed=case.label) as load:
             load.start(case.usual, is_added=False)
             await asyncio.sleep(_WARM_UP_S)
             first_limit = await site.read_limit()

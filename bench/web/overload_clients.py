@@ -92,7 +92,9 @@ class LoadGenerator:
         due_s = time.monotonic()
         while True:
             due_s += random.expovariate(visitors.per_s)
-            await asyncio.sleep(due_s - time.monotonic())
+            # Even a sleep of 0 s would let a busy loop slow the arrivals.
+            if (ahead_s := due_s - time.monotonic()) > 0:
+                await asyncio.sleep(ahead_s)
             [page] = random.choices(visitors.pages, weights)
             session = self._get_session(random.randrange(visitors.addresses), is_added)
             self._spawn(self._visit(visitors, session, page, Random(random.random()), is_added))

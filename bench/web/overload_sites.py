@@ -128,7 +128,7 @@ class Site:
             ):
                 report = await response.json(content_type=None)
         except (TimeoutError, aiohttp.ClientError) as error:
-            return f"UNKNOWN ({type(error).__name__}; the log ends with {self.front.log.read_text()[-300:]!r})"
+            return f"UNKNOWN ({type(error).__name__})"
         return str(report["limit"]) if report["requests"] else "UNUSED (no request has passed the scheduler)"
 
 
