@@ -3,11 +3,12 @@
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
 
+from chaos.entries import DOMAIN
 from flightmode.model.monitoring.status import Status
 from flightmode.model.web import scheduler
 from flightmode.model.web.entry import EntryReport, EntryRequests, MachineDrain
@@ -75,7 +76,6 @@ async def test_a_crowd_is_an_alarm_that_gives_the_capacity(tmp_path: Path, monke
     assert "capacity is 2 requests at once" in finding.what
     assert report.scheduler is not None
     assert 2 < report.scheduler.answers_per_s < 15
-    assert report.scheduler.abandoned > 0
     assert report.failed == 0
     assert [app.is_up for app in report.apps] == [True]
 
@@ -120,6 +120,45 @@ async def test_a_refusal_counts_once_and_not_against_the_application(tmp_path: P
     pages = [page for report in reports.values() if report.answers for page in report.answers.pages]
     assert sum(machine.minute.errors for page in pages for machine in page.machines) == 1
     assert all(app.is_up for app in reports["web1"].apps)
+
+
+@pytest.mark.parametrize("serving", ["web1", "web2"])
+async def test_an_abandoned_get_counts_once_and_does_not_run_but_a_post_runs(tmp_path: Path, serving: str) -> None:
+    async with bed_of(tmp_path, 2, app_threads=1) as bed:
+        await bed.until_up("web1", "web1", "web2")
+        if serving != "web1":
+            await bed.order("web1", EntryRequests((MachineDrain("web1", app_only=True),)))
+        await wait_for_scheduler(bed, "web1")
+        app = bed.apps[serving]
+        blocker = asyncio.create_task(bed.ask("web1", "/wait"))
+        await until(lambda: ("GET", "/wait") in app.seen, "the only thread is taken")
+        address = (bed.entries["web1"].address, bed.entries.site.https_port)
+        with ExitStack() as clients:
+            for method in ("GET", "POST"):
+                _, writer = await asyncio.open_connection(*address, ssl=bed.trust, server_hostname=DOMAIN)
+                clients.enter_context(closing(writer))
+                writer.write(f"{method} /left HTTP/1.1\r\nHost: {DOMAIN}\r\nContent-Length: 0\r\n\r\n".encode())
+            await until(
+                bed.controllers[serving].reconcile_once,
+                "both requests are late",
+                holds=lambda report: report.scheduler is not None and report.scheduler.late >= 2,
+            )
+        await until(
+            bed.controllers[serving].reconcile_once,
+            "the GET has left the queue",
+            holds=lambda report: (
+                (report.scheduler and (report.scheduler.abandoned, report.scheduler.waiting)) == (1, 1)
+            ),
+        )
+        app.release.set()
+        await blocker
+        await until(lambda: ("POST", "/left") in app.seen, "the POST has run")
+        report = await bed.controllers["web1"].reconcile_once()
+    assert ("GET", "/left") not in app.seen
+    assert report.failed == 0
+    assert report.answers is not None
+    assert not any(machine.minute.errors for page in report.answers.pages for machine in page.machines)
+    assert all(state.is_up for state in report.apps)
 
 
 async def test_a_scheduler_that_stays_away_is_a_problem_while_customers_are_served(tmp_path: Path) -> None:

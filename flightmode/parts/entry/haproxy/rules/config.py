@@ -235,6 +235,8 @@ defaults
     timeout server-fin 30s
     # After a reload, a client may be sending a request on a connection that looks idle.
     option idle-close-on-response
+    # HAProxy watches for a client's close only if the frontend has this option, which it can only inherit.
+    {"option" if site.has_scheduler else "no option"} abortonclose
     # With `pool-max-conn 0`, this gives each request a connection of its own.
     http-reuse always
     retries 0
@@ -391,9 +393,9 @@ def _render_router_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     return f"""backend {CUSTOMERS}
     {route}
     {COUNT_RULES}
-    {"option" if settings.site.has_scheduler else "no option"} abortonclose
 
 backend {WRITING_CUSTOMERS}
+    no option abortonclose
     {route}
     {COUNT_RULES}
     {render_large_body_route(settings)}

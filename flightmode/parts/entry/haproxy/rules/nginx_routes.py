@@ -99,6 +99,7 @@ def render_nginx_sections(settings: EntrySettings, to_customer: str, default: st
     server nginx {quote_socket(settings, FILES_SOCKET)} pool-max-conn 0
 
 backend {BODIES}
+    no option abortonclose
     {patience}
     {to_customer}
     {COUNT_RULES}

@@ -84,6 +84,7 @@ backend {STAGING_HERE}
     is_right = f"sha2(256),hex -m str {staging.digest}"
     cookie = f"{_COOKIE}=%[var(txn.staging_key)]; Path=/; Secure; HttpOnly; SameSite=Lax"
     return f"""backend {STAGING_BACKEND}
+    no option abortonclose
     {errors}
     http-request set-var(txn.staging_key) req.fhdr(authorization),sha2(256),hex
     acl has_password var(txn.staging_key),{is_right}
