@@ -32,9 +32,9 @@ from bench.web.overload_clients import generate_load
 from bench.web.overload_cluster import OverloadCluster, overload_cluster
 from bench.web.overload_drawn import draw_case
 from bench.web.overload_figures import Figure, Recording
+from bench.web.overload_https import HttpsClient
 from bench.web.overload_servers import SERVERS
 from bench.web.overload_sites import Programs, Side, Site, Trial, open_lone_entries, prepare_site, unpack_lanes
-from bench.web.overload_tls import build_resuming_context
 from bench.web.overload_waves import Wave, plan_waves
 from chaos import programs
 from flightmode.demo.cluster.host_names import DATABASES
@@ -130,8 +130,9 @@ class OverloadBench:
         """Measure one site, and return its line."""
         case = site.trial.case
         await asyncio.sleep(delay_s)
-        trust = await asyncio.to_thread(build_resuming_context, site.entries, site.front.address)
-        async with generate_load(site.url, trust, seed=case.label) as load:
+        entry = (site.front.address, site.entries.site.https_port)
+        https = await asyncio.to_thread(HttpsClient.connect, entry, site.entries.trust())
+        async with generate_load(https, seed=case.label) as load:
             load.start(case.usual, is_added=False)
             await asyncio.sleep(_WARM_UP_S)
             first_limit = await site.read_limit()

@@ -1,21 +1,18 @@
-"""The clients of `overload.py`.  Like browsers, they keep their connections, and close one to give up a request."""
+"""The clients of `overload.py`.  They record each request, and close its connection to give it up."""
 
 import asyncio
 import itertools
 import json
 import math
-import ssl
 import time
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from random import Random
 from typing import Final
 
-import aiohttp
-
+from bench.web.overload_https import HttpsClient
 from bench.web.overload_traffic import Chatters, Clients, Page, Repeaters, Visitors, Work
-from chaos.entries import DOMAIN
 from flightmode.polling import Poll
 
 SERVED: Final = "200"
@@ -52,14 +49,11 @@ class Request:
 class LoadGenerator:
     """Sends one entry its traffic.  With the same seed, visitors arrive at the same times and ask for the same."""
 
-    url: str
-    trust: ssl.SSLContext
+    https: HttpsClient
     seed: str
-    _stack: AsyncExitStack
     _group: asyncio.TaskGroup
     requests: list[Request] = field(default_factory=list)
     stall_ends_wall_s: float = 0.0
-    _sessions: dict[str, aiohttp.ClientSession] = field(default_factory=dict)
     _tasks: list[asyncio.Task[None]] = field(default_factory=list)
 
     def start(self, clients: Clients, *, is_added: bool) -> None:
@@ -96,17 +90,15 @@ class LoadGenerator:
             if (ahead_s := due_s - time.monotonic()) > 0:
                 await asyncio.sleep(ahead_s)
             [page] = random.choices(visitors.pages, weights)
-            session = self._get_session(random.randrange(visitors.addresses), is_added)
-            self._spawn(self._visit(visitors, session, page, Random(random.random()), is_added))
+            source = _build_address(random.randrange(visitors.addresses), is_added)
+            self._spawn(self._visit(visitors, source, page, Random(random.random()), is_added))
 
-    async def _visit(
-        self, visitors: Visitors, session: aiohttp.ClientSession, page: Page, random: Random, is_added: bool
-    ) -> None:
+    async def _visit(self, visitors: Visitors, source: str, page: Page, random: Random, is_added: bool) -> None:
         path = page.draw_path(random)
         work = page.draw_work(random)
         for attempt in range(visitors.attempts):
             request = self._record(work, is_added=is_added, is_retry=attempt > 0)
-            await self._ask(session, page.method, path, request, visitors.patience_s)
+            await self._ask(source, page.method, path, request, visitors.patience_s)
             if request.outcome == SERVED:
                 return
             await asyncio.sleep(visitors.patience_s - request.took_s)
@@ -115,10 +107,10 @@ class LoadGenerator:
         random = Random(f"{self.seed}/{number}")
         page = repeaters.page
         await asyncio.sleep(_RAMP_S * number / repeaters.clients)
-        session = self._get_session(number % repeaters.addresses, is_added=True)
+        source = _build_address(number % repeaters.addresses, is_added=True)
         while True:
             request = self._record(page.draw_work(random), is_added=True)
-            await self._ask(session, page.method, page.draw_path(random), request, _LONG_PATIENCE_S)
+            await self._ask(source, page.method, page.draw_path(random), request, _LONG_PATIENCE_S)
             if request.outcome != SERVED:
                 await asyncio.sleep(_PAUSE_S)
 
@@ -126,7 +118,7 @@ class LoadGenerator:
         """A visitor who is thrown out does not come back, so all later messages are lost."""
         random = Random(f"{self.seed}/{number}")
         await asyncio.sleep(_RAMP_S * number / chatters.clients)
-        chat = _Chat(self._get_session(number, is_added=True))
+        chat = _Chat(self.https, _build_address(number, is_added=True))
         self._spawn(chat.poll(self._record(Work(), is_added=True)))
         while True:
             await asyncio.sleep(random.expovariate(1 / _MESSAGE_EVERY_S))
@@ -137,41 +129,28 @@ class LoadGenerator:
         self.requests.append(Request(time.monotonic(), work, is_added, is_retry))
         return self.requests[-1]
 
-    async def _ask(
-        self, session: aiohttp.ClientSession, method: str, path: str, request: Request, patience_s: float
-    ) -> None:
-        headers = {"X-Work": json.dumps(asdict(request.work))}
-        body = b"item=1" if method == "POST" else None
+    async def _ask(self, source: str, method: str, path: str, request: Request, patience_s: float) -> None:
+        header = f"X-Work: {json.dumps(asdict(request.work))}"
         try:
-            async with (
-                asyncio.timeout(patience_s),
-                session.request(method, path, headers=headers, data=body, server_hostname=DOMAIN) as response,
-            ):
-                await response.read()
-            request.finish(str(response.status))
+            async with asyncio.timeout(patience_s):
+                response = await self.https.ask(source, method, path, header, "item=1" if method == "POST" else "")
+            request.finish(response.status)
         except TimeoutError:
             request.finish("left")
-        except aiohttp.ClientError as error:
+        except OSError as error:
             request.finish(type(error).__name__)
 
-    def _get_session(self, host: int, is_added: bool) -> aiohttp.ClientSession:
-        """Return the connections of one client address."""
-        address = f"{_ADDED_NETWORK if is_added else _USUAL_NETWORK}.{host + 1}"
-        if address not in self._sessions:
-            connector = aiohttp.TCPConnector(ssl=self.trust, local_addr=(address, 0), limit=0)
-            session = aiohttp.ClientSession(
-                self.url, connector=connector, headers={"Host": DOMAIN}, timeout=aiohttp.ClientTimeout()
-            )
-            self._stack.push_async_callback(session.close)
-            self._sessions[address] = session
-        return self._sessions[address]
+
+def _build_address(host: int, is_added: bool) -> str:
+    return f"{_ADDED_NETWORK if is_added else _USUAL_NETWORK}.{host + 1}"
 
 
 class _Chat:
     """One session of Socket.IO over Engine.IO's polling.  As in a browser, any failed request ends it."""
 
-    def __init__(self, session: aiohttp.ClientSession) -> None:
-        self._session = session
+    def __init__(self, https: HttpsClient, source: str) -> None:
+        self._https = https
+        self._source = source
         self._path = _SOCKETIO
         self._numbers = itertools.count()
         self._unechoed: dict[int, Request] = {}
@@ -207,16 +186,17 @@ class _Chat:
         async with self._one_post:
             await self._exchange("POST", packet)
 
-    async def _exchange(self, method: str, body: str | None = None) -> str:
-        async with self._session.request(method, self._path, data=body, server_hostname=DOMAIN) as response:
-            response.raise_for_status()
-            return await response.text()
+    async def _exchange(self, method: str, body: str = "") -> str:
+        response = await self._https.ask(self._source, method, self._path, "Content-Type: text/plain", body)
+        if response.status != SERVED:
+            raise ConnectionError(f"status {response.status}")
+        return response.body.decode()
 
     @contextmanager
     def _end_at_failure(self) -> Iterator[None]:
         try:
             yield
-        except aiohttp.ClientError:
+        except OSError:
             self._throw_out()
 
     def _throw_out(self) -> None:
@@ -227,9 +207,9 @@ class _Chat:
 
 
 @asynccontextmanager
-async def generate_load(url: str, trust: ssl.SSLContext, seed: str) -> AsyncIterator[LoadGenerator]:
+async def generate_load(https: HttpsClient, seed: str) -> AsyncIterator[LoadGenerator]:
     """All clients hang up at the end of the block.  Their last requests stay OPEN."""
-    async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
-        load = LoadGenerator(url, trust, seed, stack, tasks)
+    async with asyncio.TaskGroup() as tasks:
+        load = LoadGenerator(https, seed, tasks)
         yield load
         load.stop()

@@ -69,10 +69,6 @@ class Site:
         """The entry to which the clients connect."""
         return next(iter(self.entries))
 
-    @property
-    def url(self) -> str:
-        return f"https://{self.front.address}:{self.entries.site.https_port}"
-
     def start(self) -> None:
         for entry in self.entries:
             self.start_application(entry)

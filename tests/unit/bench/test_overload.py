@@ -8,6 +8,7 @@ from bench.web.overload_cases import CASES, Case, Kind, compute_capacity, list_c
 from bench.web.overload_clients import OPEN, SERVED, Request
 from bench.web.overload_drawn import draw_case
 from bench.web.overload_figures import Figure, Recording, compute_figure, misses_goal
+from bench.web.overload_https import BrokenResponse, Response, parse_response
 from bench.web.overload_servers import SERVERS, SYNC, THREADS, Server
 from bench.web.overload_sites import Side
 from bench.web.overload_traffic import Visitors, Work
@@ -80,3 +81,14 @@ def test_a_seed_draws_the_same_sites_again_and_their_usual_traffic_fits() -> Non
     assert cases[0].usual != draw_case(8, 0).usual
     assert {case.kind for case in cases} == {Kind.FLOOD, Kind.CROWD, Kind.STALL, Kind.HEALTHY}
     assert all(case.usual.per_s <= 0.61 * compute_capacity(case.server, case.usual.pages) for case in cases)
+
+
+@pytest.mark.parametrize(
+    "rest", [b"Content-Length: 2\r\n\r\nok", b"Transfer-Encoding: chunked\r\n\r\n1\r\no\r\n1\r\nk\r\n0\r\n"]
+)
+def test_a_response_that_is_cut_off_is_not_served(rest: bytes) -> None:
+    received = b"HTTP/1.1 200 OK\r\n" + rest
+    assert parse_response(received) == Response(SERVED, b"ok")
+    for length in range(len(received)):
+        with pytest.raises(BrokenResponse):
+            parse_response(received[:length])
