@@ -68,7 +68,7 @@ CASES: Final = (
 )
 _USUAL_PER_S: Final = 15.0
 _ROOMY_PER_S: Final = 100.0
-_TIGHT_PER_S: Final = 30.0
+_TIGHT_PER_S: Final = 20.0
 """The capacity of a site that gets a crowd.  It is low, so that several crowds fit into one load generator."""
 _PATIENCE_IN_FAILOVER_S: Final = 30.0
 

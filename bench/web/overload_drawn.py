@@ -21,7 +21,7 @@ def draw_case(seed: int, number: int) -> Case:
     name = f"drawn {seed}/{number}"
     server = _draw_server(random)
     kind = _KINDS[number % len(_KINDS)]
-    capacity_per_s = random.uniform(20, 45) if kind in (Kind.CROWD, Kind.STALL) else random.uniform(40, 100)
+    capacity_per_s = random.uniform(20, 35) if kind in (Kind.CROWD, Kind.STALL) else random.uniform(40, 100)
     pages = _draw_pages(random, server, capacity_per_s)
     usual = Visitors(pages, random.uniform(0.15, 0.3) * capacity_per_s)
     match kind:
