@@ -36,6 +36,8 @@ class App:
         self.page_takes_s = 0.0
         self.seen: list[tuple[str, str]] = []
         """The method and the path of each request, without the health checks."""
+        self.waiting: list[web.BaseRequest] = []
+        """The requests for `/wait`.  One whose client has left has no `transport`."""
         self.release = asyncio.Event()
         self.is_healthy = True
         self.is_busy = False
@@ -80,7 +82,14 @@ class App:
             async for message in socket:
                 await socket.send_str(f"{self._entry.name}: {message.data}")
             return socket
+        if request.path == "/events":
+            stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+            await stream.prepare(request)
+            await stream.write(b"data: first\n\n")
+            await self.release.wait()
+            return stream
         if request.path == "/wait":
+            self.waiting.append(request)
             await self.release.wait()
         dies = request.path.endswith("/fatal") or (request.path.startswith("/crash") and is_first)
         if dies and request.transport:
