@@ -39,5 +39,8 @@ def test_twenty_drains_under_load_fail_no_request_and_repeat_no_post() -> None:
 
 def test_the_bench_of_requests_measures_each_way_in_one_run() -> None:
     printed = bench("entry", "--rounds", "1", "--seconds", "1")
-    for way in ("gunicorn alone", "its entry", "the other entry"):
-        assert re.search(rf"^\| 32 \| {way} \| [1-9].* \| 0 \|$", printed, re.MULTILINE), printed
+    speed, cpu = printed.split("CPU for a request")
+    for way in ("gunicorn alone", "plain HAProxy", "its entry", "the other entry", "the entry of ce759504"):
+        assert re.search(rf"^\| 32 \| {way} \| [1-9].* \| 0 \|$", speed, re.MULTILINE), printed
+    # HAProxy, the scheduler and the controller have each worked for the requests.
+    assert re.search(r"^\| 32 \| its entry \|.*\)( \| [1-9]\d*){3} \| \d+ \|$", cpu, re.MULTILINE), printed
