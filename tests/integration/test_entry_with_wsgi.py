@@ -44,6 +44,8 @@ def view(request):
         os.kill(os.getpid(), 9)
     if request.path == "/stream":
         return StreamingHttpResponse(wait_for_go())
+    if request.path == "/unread":
+        return HttpResponse("who are you?", status=401)
     if request.path == "/cut":
         note("cut")
     return HttpResponse(f"{request.method} {hashlib.sha256(request.body).hexdigest()}")
@@ -109,6 +111,13 @@ async def test_a_body_without_a_length_arrives_as_behind_nginx(tmp_path: Path, s
                     assert judged == f"{method} {hashlib.sha256(content).hexdigest()}"
                     for version in ("--http1.1", "--http2"):
                         assert await upload(bed.url("web1", "/a"), method, body, version) == judged
+
+
+async def test_an_answer_arrives_although_gunicorn_resets_the_upload(tmp_path: Path) -> None:
+    async with start_site(tmp_path, "gunicorn") as bed:
+        for _ in range(30):
+            answer = await bed.ask("web1", "/unread", "POST", data=bytes(1_000_000))
+            assert (answer.status, answer.body) == (401, b"who are you?")
 
 
 async def test_no_large_upload_hangs(tmp_path: Path) -> None:

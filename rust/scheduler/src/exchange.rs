@@ -21,6 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use crate::early_answer::{Discarding, ReadToEnd};
 use crate::queue::{Queue, Ticket};
 
 pub const HEADER: HeaderName = HeaderName::from_static("x-forwarded-scheduler");
@@ -32,6 +33,7 @@ const SMALL_BODY_BYTES: u64 = 32 * 1024;
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 pub type Body = Either<Incoming, Full<Bytes>>;
+type ToApplication<S> = Connection<TokioIo<Discarding<S>>, ReadToEnd<Body>>;
 /// Takes the response.  It is closed when the client has left.
 pub type Reply = oneshot::Sender<Response<Body>>;
 
@@ -160,12 +162,12 @@ impl Pass {
         builder
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true);
-        let Ok((mut sender, mut connection)) = builder.handshake(TokioIo::new(stream)).await else {
+        let Ok((mut sender, mut connection)) = builder.handshake(TokioIo::new(Discarding(stream))).await else {
             return;
         };
         // A server may drop a request whose connection closes before it is read.
         let shows_leaving = !(self.must_run && reply.is_closed());
-        let mut response = std::pin::pin!(sender.send_request(request));
+        let mut response = std::pin::pin!(sender.send_request(request.map(ReadToEnd::new)));
         drop(sender);
         let mut is_open = true;
         let response = loop {
@@ -200,7 +202,7 @@ impl Pass {
     ///
     /// A thread works on regardless, and so may a task.  So the slot is kept until the server closes its half, and at
     /// least for the page's usual time.  Otherwise impatient clients could start any number of requests.
-    async fn show_leaving<S>(self, connection: Connection<TokioIo<S>, Body>, ticket: Option<Ticket>)
+    async fn show_leaving<S>(self, connection: ToApplication<S>, ticket: Option<Ticket>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -228,14 +230,14 @@ fn is_event_stream(response: &Response<Incoming>) -> bool {
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
 }
 
-async fn tunnel<S>(upgrade: OnUpgrade, connection: Connection<TokioIo<S>, Body>) -> std::io::Result<()>
+async fn tunnel<S>(upgrade: OnUpgrade, connection: ToApplication<S>) -> std::io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut haproxy = TokioIo::new(upgrade.await.map_err(std::io::Error::other)?);
     let app = connection.into_parts();
     haproxy.write_all(&app.read_buf).await?;
-    copy_bidirectional(&mut haproxy, &mut app.io.into_inner())
+    copy_bidirectional(&mut haproxy, &mut app.io.into_inner().0)
         .await
         .map(drop)
 }

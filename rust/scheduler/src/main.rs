@@ -5,6 +5,7 @@
 //!
 //! - `rules` (in the library): which request starts when, without I/O
 //! - `queue`: lets a request wait for the rules' verdict
+//! - `early_answer`: saves an answer that comes before the end of an upload
 //! - `exchange`: passes one request to the application, and its response back
 //! - `worker`: takes HAProxy's connections and the controller's commands
 //! - `supervisor`: holds the socket, and replaces a worker that has died or hangs
@@ -13,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod early_answer;
 mod exchange;
 mod queue;
 mod supervisor;
