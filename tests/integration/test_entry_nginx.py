@@ -135,6 +135,7 @@ async def test_an_upload_over_http2_is_invited_and_ends_before_its_answer(tmp_pa
                 assert await post_by_http2(bed, f"/unread?bytes={size}", body, length) == bytes(size)
 
 
+@pytest.mark.slow
 async def test_a_large_upload_needs_neither_the_disk_nor_nginx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def is_collected() -> bool:
         answer = await bed.ask("web1", "/upload", "POST", data=BODY)

@@ -37,12 +37,14 @@ type ToApplication<S> = Connection<TokioIo<Discarding<S>>, ReadToEnd<Body>>;
 /// Takes the response.  It is closed when the client has left.
 pub type Reply = oneshot::Sender<Response<Body>>;
 
-/// What HAProxy says in `HEADER`: `BACKEND ADDRESS WAIT_MS MOST_RUNNING`.
+/// What HAProxy says in `HEADER`: `BACKEND ADDRESS WAIT_MS MOST_RUNNING [TIMEOUT_MS]`.
 pub struct Route {
     header: HeaderValue,
     app: String,
     longest_wait: Duration,
     most_running: usize,
+    /// For the response's head.  HAProxy leaves it to us where it could not count its own 504.
+    pub timeout: Option<Duration>,
 }
 
 impl Route {
@@ -51,11 +53,18 @@ impl Route {
         let app = words.next()?.to_owned();
         let longest_wait = Duration::from_millis(words.next()?.parse().ok()?);
         let most_running = words.next()?.parse().ok()?;
+        let timeout = words
+            .next()
+            .map(str::parse)
+            .transpose()
+            .ok()?
+            .map(Duration::from_millis);
         Some(Self {
             header,
             app,
             longest_wait,
             most_running,
+            timeout,
         })
     }
 }
@@ -82,7 +91,7 @@ impl Exchange {
                    verdict = verdict => verdict,
                };
         if verdict != Ok(Verdict::Start) {
-            return drop(reply.send(build_refusal()));
+            return drop(reply.send(build_unanswered(StatusCode::SERVICE_UNAVAILABLE, "refused")));
         }
         let pass = Pass {
             upgrade,
@@ -135,13 +144,13 @@ async fn take_small_write(request: Request<Incoming>) -> Option<(Request<Body>, 
     Some((Request::from_parts(head, Either::Right(Full::new(bytes))), true))
 }
 
-/// HAProxy knows this by the header, and answers with its own page and `entry.retry_after_s`.
-fn build_refusal() -> Response<Body> {
+/// HAProxy knows this by the header, and answers with its own page.
+pub fn build_unanswered(status: StatusCode, reason: &'static str) -> Response<Body> {
     let mut response = Response::new(Either::Right(Full::default()));
-    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    *response.status_mut() = status;
     response
         .headers_mut()
-        .insert("x-flightmode-unanswered", HeaderValue::from_static("refused"));
+        .insert("x-flightmode-unanswered", HeaderValue::from_static(reason));
     response
 }
 

@@ -1,7 +1,8 @@
-//! Takes HAProxy's connections, each of which has one request, and the commands of the entry's controller.
+//! Takes HAProxy's connections, and the commands of the entry's controller.
 //!
 //! A command is a request whose header `X-Forwarded-Scheduler` is `ping`, `report` or `hold MILLISECONDS`.
 
+use std::cell::Cell;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
@@ -20,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use crate::exchange::{Body, Exchange, HEADER, LARGEST_HEAD_BYTES, MOST_HEADERS, Route};
+use crate::exchange::{Body, Exchange, HEADER, LARGEST_HEAD_BYTES, MOST_HEADERS, Route, build_unanswered};
 use crate::queue::Queue;
 use crate::supervisor::HEARTBEAT;
 
@@ -35,6 +37,7 @@ const LONGEST_STAY: Duration = Duration::from_hours(24);
 struct Worker {
     queue: Rc<Queue>,
     return_socket: Rc<PathBuf>,
+    is_leaving: Rc<Cell<bool>>,
     /// Each task has a copy, so the channel closes when the last one has ended.
     _is_busy: mpsc::Sender<()>,
 }
@@ -55,6 +58,7 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
     let worker = Worker {
         queue: Queue::new(slow_record.unwrap_or_default()),
         return_socket: Rc::new(run_dir.join(RETURN_SOCKET)),
+        is_leaving: Rc::default(),
         _is_busy: is_busy,
     };
     spawn_local(worker.queue.clone().keep_ticking());
@@ -67,6 +71,7 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
         outcome = send_heartbeats() => outcome?,
     }
     refuse_connections(listener, &worker)?;
+    worker.is_leaving.set(true);
     drop(worker);
     let _ = timeout(LONGEST_STAY, all_ended.recv()).await;
     Ok(())
@@ -148,6 +153,8 @@ impl Worker {
             ));
         };
         let (reply, response) = oneshot::channel();
+        let patience = route.timeout;
+        let is_leaving = self.is_leaving.clone();
         let exchange = Exchange {
             queue: self.queue.clone(),
             return_socket: self.return_socket.clone(),
@@ -157,7 +164,19 @@ impl Worker {
             exchange.run(request, reply).await;
             drop(self);
         });
-        response.await
+        let mut response = match patience {
+            Some(patience) => timeout(patience, response)
+                .await
+                .unwrap_or_else(|_| Ok(build_unanswered(StatusCode::GATEWAY_TIMEOUT, "timeout")))?,
+            None => response.await?,
+        };
+        // HAProxy reuses some connections, and closes them when they are idle.  A busy one would keep us for ever.
+        if is_leaving.get() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
     }
 
     fn obey(&self, command: &str) -> Response<Body> {

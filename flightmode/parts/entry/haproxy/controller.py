@@ -28,12 +28,9 @@ from flightmode.parts.entry.haproxy.rules import stats
 from flightmode.parts.entry.haproxy.rules.answer_counts import ANSWERS_TABLE, AnswerTable, parse_answer_table
 from flightmode.parts.entry.haproxy.rules.answer_history import AnswerHistory
 from flightmode.parts.entry.haproxy.rules.config import (
-    CUSTOMERS,
-    WRITING_CUSTOMERS,
     map_servers_to_machines,
     plan_marker_backend,
 )
-from flightmode.parts.entry.haproxy.rules.nginx_routes import BODIES
 from flightmode.parts.entry.haproxy.rules.orders import (
     OrdersRevision,
     have_orders_changed,
@@ -234,7 +231,7 @@ class EntryController:
             is_running=True,
             in_maintenance=stats.is_in_maintenance(workers.current),
             apps=stats.read_app_states(self._settings, workers, self._last.apps),
-            under_way=stats.count_active_requests(workers, CUSTOMERS, WRITING_CUSTOMERS, BODIES),
+            under_way=stats.count_active_requests(workers, *stats.CUSTOMER_BACKENDS),
             window_s=counts.window_s,
             requests=sum(interval.requests for interval in counts.intervals),
             failed=sum(interval.failed for interval in counts.intervals),

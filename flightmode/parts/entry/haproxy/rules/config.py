@@ -11,6 +11,10 @@ There are two reasons:
 - A worker from before a reload can't be told about a drain.  Its requests reach the router of the
   current worker, which can.
 
+The second pass costs much CPU, so most requests skip it.  A GET, HEAD or OPTIONS without a body goes
+straight to the scheduler, if the router would send it there and this worker is the current one.  If
+it gets no answer, its one retry goes to the router.  So neither reason applies to it.
+
 Drains and maintenance are *switches*: they are in the file, and also set in the running worker.
 Every other change needs a reload.
 """
@@ -57,6 +61,7 @@ from flightmode.parts.entry.haproxy.rules.nginx_routes import (
     render_large_body_route,
     render_nginx_sections,
     render_staging_routes,
+    render_static_acl,
 )
 from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
 from flightmode.parts.entry.haproxy.rules.staging import (
@@ -69,6 +74,8 @@ from flightmode.parts.entry.haproxy.rules.staging import (
 )
 
 CUSTOMERS: Final = "customers"
+DIRECT_CUSTOMERS: Final = "direct-customers"
+"""For the requests that skip the router."""
 WRITING_CUSTOMERS: Final = "writing-customers"
 """For the methods that may change something.  Such a request runs even if its client leaves at once."""
 MAINTENANCE: Final = "maintenance"
@@ -77,7 +84,9 @@ LOCAL: Final = "local/app"
 """This machine's application, as the other entries use it."""
 LAST_RESORT: Final = f"{APPS}/last-resort"
 """This machine's application, while it is too busy for a health check and no other is up."""
-SCHEDULER_SERVERS: Final = (f"{APPS}/{scheduler_routes.SERVER}", f"local/{scheduler_routes.SERVER}")
+SCHEDULER_SERVERS: Final = tuple(
+    f"{backend}/{scheduler_routes.SERVER}" for backend in (DIRECT_CUSTOMERS, APPS, "local")
+)
 """This machine's application through its scheduler: for this entry, and for the others."""
 MAINTENANCE_SWITCH: Final = "switches/maintenance"
 
@@ -191,6 +200,7 @@ def _render_sections(plan: HaproxyPlan, switches: EntryRequests) -> str:
             REQUESTS_SECTION,
             ANSWERS_SECTION,
             _render_router_backends(plan, switches),
+            _render_direct_backend(settings),
             _render_app_backends(plan, switches),
             scheduler_routes.render_scheduler_sections(settings, APPS, "local"),
             _render_peer_frontend(plan),
@@ -311,8 +321,19 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {WRITING_CUSTOMERS} unless {{ method GET HEAD OPTIONS }}
+    {_render_direct_choice(settings)}
     default_backend {CUSTOMERS}
 """
+
+
+def _render_direct_choice(settings: EntrySettings) -> str:
+    """A worker from before a reload is `stopping`.  HAProxy can't repeat a request with a large body."""
+    if not settings.site.has_scheduler:
+        return "# Without the scheduler, every request passes the router."
+    own = server_name(settings.machine)
+    return f"""{render_static_acl(settings)}
+    use_backend {DIRECT_CUSTOMERS} if !sized !static !{{ stopping }} \
+{{ srv_is_up({own}) }} {{ srv_uweight({own}) gt 0 }} {scheduler_routes.render_can_schedule(settings.site)}"""
 
 
 def _render_trusted_acl(plan: HaproxyPlan) -> str:
@@ -381,7 +402,7 @@ def _render_header_rules(plan: HaproxyPlan) -> str:
 def _render_router_backends(plan: HaproxyPlan, switches: EntryRequests) -> str:
     settings = plan.setup.settings
     route = f"""timeout server {round(settings.site.timeout_s * 1000) + 15000}ms
-    # This is the only place that repeats a request which an application may have seen.
+    # Only the backends of the frontend `https` repeat a request which an application may have seen.
     retries 1
     retry-on conn-failure 502
     http-request disable-l7-retry unless {{ method GET HEAD OPTIONS }}
@@ -421,6 +442,27 @@ frontend router
     {render_server_naming("METH_GET static")}
     {render_files_route(" own_up !own_drained")}
     default_backend {APPS}
+"""
+
+
+def _render_direct_backend(settings: EntrySettings) -> str:
+    site = settings.site
+    if not site.has_scheduler:
+        return ""
+    scheduler = scheduler_routes.SERVER
+    app = _format_host_port(settings.app_host, site.port)
+    return f"""backend {DIRECT_CUSTOMERS}
+    timeout server {round(site.timeout_s * 1000) + 15000}ms
+    # The scheduler closes without an answer if the application does.  The retry goes to the router.
+    retries 1
+    retry-on conn-failure empty-response junk-response
+    option redispatch 1
+    http-response set-header {SERVER_HEADER} {scheduler} if {{ srv_name {scheduler} }}
+    http-response del-header {SERVER_HEADER} if {{ status 503 }} {{ res.hdr({UNANSWERED_HEADER}) -m found }}
+    {_TO_CUSTOMER}
+    {COUNT_RULES}
+    {scheduler_routes.render_direct_route(settings, APPS, app)}
+    server router {_router_socket(settings)} pool-max-conn 0
 """
 
 

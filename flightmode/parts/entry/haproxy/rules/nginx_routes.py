@@ -72,12 +72,17 @@ def render_staging_routes(settings: EntrySettings, backend: str, *, has_files: b
     server {BODIES} {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
 
 
+def render_static_acl(settings: EntrySettings) -> str:
+    """Render the ACL `static`, for the paths that may have a file."""
+    prefixes = [f"acl static path_beg -- {quote_word(prefix)}" for prefix in settings.site.static]
+    return "\n    ".join(prefixes or ["acl static always_false"])
+
+
 def render_file_acls(settings: EntrySettings) -> str:
     """Render the ACLs that tell a request for a static file."""
-    prefixes = [f"acl static path_beg -- {quote_word(prefix)}" for prefix in settings.site.static]
     return "\n    ".join(
         (
-            *(prefixes or ["acl static always_false"]),
+            render_static_acl(settings),
             f"acl health pathq -m str -- {quote_word(settings.site.health_path)}",
             "acl upgrade req.hdr(upgrade) -m found",
         )

@@ -11,6 +11,7 @@ It has not run, so HAProxy marks the application down and tries another machine,
 from collections.abc import Sequence
 from typing import Final
 
+from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.scheduler import HEADER, RETURN_SOCKET, SOCKET
 from flightmode.parts.entry.haproxy.rules.answer_counts import UNANSWERED_HEADER
@@ -39,22 +40,44 @@ def render_own_machine_choice(own: str, patient: str, others: Sequence[str]) -> 
     return "\n    ".join(rules)
 
 
+def render_can_schedule(site: EntrySite) -> str:
+    """Render the condition that the scheduler runs, and can take this request."""
+    health = f"{{ pathq -m str -- {quote_word(site.health_path)} }}" if site.has_health_page else "FALSE"
+    return f"{{ srv_is_up({CHECK}) }} !{health} !{{ pathq -m reg {quote_word(_ODD_TARGET)} }}"
+
+
+def _format_route(site: EntrySite, backend: str, app: str) -> str:
+    return f"{backend} {app} {round(site.timeout_s * _WAIT_SHARE * 1000)} {site.app_threads}"
+
+
+def render_direct_route(settings: EntrySettings, returns_to: str, app: str) -> str:
+    """Render the rules and the server of a backend whose requests have no body, and may be repeated.
+
+    So it can reuse connections.  HAProxy 2.6 can't count its own 504 by page, so the scheduler sends that.
+    """
+    route = f"{_format_route(settings.site, returns_to, app)} {round(settings.site.timeout_s * 1000)}"
+    return f"""http-request set-header {HEADER} {quote_word(route)}
+    # A refusal that has a page was denied, and so counted, on its way here.
+    acl has_page res.hdr(content-type) -m found
+    http-response deny deny_status 503 if {{ res.hdr({UNANSWERED_HEADER}) -m str refused }} !has_page
+    http-response return status 504 default-errorfiles if {{ res.hdr({UNANSWERED_HEADER}) -m str timeout }}
+    use-server {SERVER} if TRUE
+    server {SERVER} {quote_socket(settings, SOCKET)} weight 0"""
+
+
 def render_scheduler_route(settings: EntrySettings, backend: str, app: str, choice: str) -> str:
     """Render a backend's rules and its server.  `app` is the application's address.  `choice` sets `txn.elsewhere`."""
     site = settings.site
     if not site.has_scheduler:
         return "# There is no scheduler."
-    wait_ms = round(site.timeout_s * _WAIT_SHARE * 1000)
-    route = f"{backend} {app} {wait_ms} {site.app_threads}"
-    health = f"{{ pathq -m str -- {quote_word(site.health_path)} }}" if site.has_health_page else "FALSE"
     return f"""# The scheduler and the application must learn that a client has left.
     option abortonclose
     {choice}
     acl scheduled var(txn.scheduled) -m found
-    http-request set-var(txn.scheduled) bool(1) if {{ srv_is_up({CHECK}) }} !{{ var(txn.elsewhere) -m found }} \
-!{{ fe_name from-scheduler }} !{health} !{{ pathq -m reg {quote_word(_ODD_TARGET)} }}
+    http-request set-var(txn.scheduled) bool(1) if !{{ var(txn.elsewhere) -m found }} !{{ fe_name from-scheduler }} \
+{render_can_schedule(site)}
     http-request del-header {HEADER}
-    http-request set-header {HEADER} {quote_word(route)} if scheduled
+    http-request set-header {HEADER} {quote_word(_format_route(site, backend, app))} if scheduled
     # The mark stays, so that the entry which the customer has reached denies it too, and counts it as a refusal.
     http-response set-var(txn.refused) bool(1) if {{ res.hdr({UNANSWERED_HEADER}) -m str refused }}
     http-response deny deny_status 503 if {{ var(txn.refused) -m found }}

@@ -11,6 +11,7 @@ from flightmode.model.web.haproxy import HaproxyStatsRow, HaproxyWorker, Haproxy
 from flightmode.parts.entry.haproxy.rules.config import (
     APPS,
     CUSTOMERS,
+    DIRECT_CUSTOMERS,
     LAST_RESORT,
     LOCAL,
     MAINTENANCE,
@@ -26,6 +27,8 @@ from flightmode.parts.entry.haproxy.rules.staging import STAGING_BACKEND, STAGIN
 WINDOW_S: Final = 60.0
 SPARE_BYTES: Final = 10**9
 """What uploads leave free, because PostgreSQL may use the same disk."""
+CUSTOMER_BACKENDS: Final = (CUSTOMERS, DIRECT_CUSTOMERS, WRITING_CUSTOMERS, BODIES)
+"""Each request of a customer for the application passes exactly one of these."""
 _LARGE_BODIES: Final = f"{WRITING_CUSTOMERS}/{LARGE_BODIES}"
 _COLLECTORS: Final = (f"{BODIES}/nginx", _LARGE_BODIES, f"{STAGING_BACKEND}/{BODIES}", f"{STAGING_HERE}/{BODIES}")
 """The servers whose uploads nginx collects."""
@@ -231,7 +234,7 @@ def _subtract_totals(
 
 
 def _worker_request_totals(worker: HaproxyWorker) -> WorkerTotals:
-    rows = [worker.rows.get(name, HaproxyStatsRow()) for name in (CUSTOMERS, WRITING_CUSTOMERS, BODIES)]
+    rows = [worker.rows.get(name, HaproxyStatsRow()) for name in CUSTOMER_BACKENDS]
     answered = sum(row.answered for row in (*rows, worker.rows.get(MAINTENANCE, HaproxyStatsRow())))
-    refused = worker.rows.get(APPS, HaproxyStatsRow()).denied
+    refused = sum(worker.rows.get(name, HaproxyStatsRow()).denied for name in (APPS, DIRECT_CUSTOMERS))
     return WorkerTotals(answered, sum(row.failed for row in rows), refused)

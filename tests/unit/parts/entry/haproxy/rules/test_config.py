@@ -39,9 +39,15 @@ def test_a_request_is_repeated_only_if_it_is_safe_or_was_never_sent() -> None:
     *to_router, to_apps = lines_of(plan_of(), "retry-on")
     assert ({*to_router}, to_apps) == ({"retry-on conn-failure 502"}, "retry-on conn-failure")
     assert "retries 3" in lines_of(plan_of(), "retries")
-    assert lines_of(plan_of(), "option redispatch") == ["option redispatch 1"]
+    assert {*lines_of(plan_of(), "option redispatch")} == {"option redispatch 1"}
     (guard,) = {*lines_of(plan_of(), "http-request disable-l7-retry")}
     assert guard.endswith("unless { method GET HEAD OPTIONS }")
+
+
+def test_only_a_safe_request_without_a_body_can_reach_the_backend_that_skips_the_router() -> None:
+    *_, writing, direct = lines_of(plan_of(has_scheduler=True), "use_backend")[:7]
+    assert writing == "use_backend writing-customers unless { method GET HEAD OPTIONS }"
+    assert direct.startswith("use_backend direct-customers if !sized ")
 
 
 def test_only_a_withdrawal_of_this_entry_needs_a_reload() -> None:
