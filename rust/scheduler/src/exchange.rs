@@ -83,13 +83,13 @@ impl Exchange {
         };
         let (ticket, verdict) = self.queue.join(&self.describe(&request));
         let verdict = tokio::select! {
-                   biased;
-                   () = reply.closed(), if !must_run => {
-        ticket.note_leaving();
-        return;
-        }
-                   verdict = verdict => verdict,
-               };
+            biased;
+            () = reply.closed(), if !must_run => {
+                ticket.note_leaving();
+                return;
+            }
+            verdict = verdict => verdict,
+        };
         if verdict != Ok(Verdict::Start) {
             return drop(reply.send(build_unanswered(StatusCode::SERVICE_UNAVAILABLE, "refused")));
         }

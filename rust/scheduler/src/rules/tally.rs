@@ -12,7 +12,7 @@ const WINDOW_S: f64 = 60.0;
 /// For each slice.  A crawler's addresses must not fill the memory.
 const MOST_NAMES: usize = 500;
 
-/// `flightmode/model/web/scheduler.py` reads this, and says what each field means.
+/// `flightmode/model/web/scheduler_report.py` reads this, and says what each field means.
 #[derive(Default, Debug, Serialize)]
 pub struct Report {
     pub window_s: f64,
