@@ -94,11 +94,11 @@ class OverloadBench:
     async def _prepare_site(self, stack: ExitStack, trial: Trial) -> Site:
         room = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=self.room)))
         if not trial.case.needs_cluster:
-            return stack.enter_context(prepare_site(room, trial, self.programs))
+            return stack.enter_context(prepare_site(room, trial, self.programs, {}, open_lone_entries))
         assert self.cluster is not None
-        database_url = await self.cluster.create_database()
+        database = await self.cluster.create_database()
         open_entries = self.cluster.open_entries if trial.case.kind is Kind.DEPLOYS else open_lone_entries
-        return stack.enter_context(prepare_site(room, trial, self.programs, database_url, open_entries))
+        return stack.enter_context(prepare_site(room, trial, self.programs, database, open_entries))
 
     def _begin_trials(self, tasks: asyncio.TaskGroup, sites: Sequence[Site]) -> list[asyncio.Task[str]]:
         if sites[0].trial.case.kind in (Kind.FAILOVER_IN_CROWD, Kind.FAILOVERS, Kind.DEPLOYS):

@@ -14,6 +14,7 @@ from typing import Final
 
 import psycopg
 import tomlkit
+from psycopg.conninfo import conninfo_to_dict
 
 from bench.web.overload_sites import Site
 from bench.web.web_cluster import POSTGRES
@@ -35,14 +36,16 @@ class OverloadCluster:
     cluster: DemoCluster
     _database_numbers: Iterator[int] = field(default_factory=itertools.count)
 
-    async def create_database(self) -> str:
-        """Create a site's database, and return its URL at the proxy."""
+    async def create_database(self) -> dict[str, str]:
+        """Create a site's database, and return the variables that lead to it through the proxy."""
         name = f"shop{next(self._database_numbers)}"
         await self.cluster.run_sql_as_superuser(await self.wait_until_healthy(), f"CREATE DATABASE {name} OWNER app")
-        url = self.cluster.proxy_url().replace("/ledger?", f"/{name}?")
-        async with await psycopg.AsyncConnection.connect(url) as connection:
+        async with await psycopg.AsyncConnection.connect(self.cluster.proxy_conninfo(), dbname=name) as connection:
             await connection.execute("CREATE TABLE products AS SELECT id, 'hat' AS name FROM generate_series(0, 99) id")
-        return url
+        proxy = conninfo_to_dict(self.cluster.proxy_conninfo())
+        return {f"PG{key.upper()}": str(proxy[key]) for key in ("host", "port", "user", "password")} | {
+            "PGDATABASE": name
+        }
 
     def open_entries(self, room: Path, wanted: EntrySite) -> AbstractContextManager[Entries]:
         """Prepare the cluster's own entries, which report to the nodes and so can be drained."""

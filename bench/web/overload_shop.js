@@ -9,10 +9,10 @@ const CHUNK_S = 0.25;
 const neverNotified = new Int32Array(new SharedArrayBuffer(4));
 const poolWaiters = [];
 let freePlaces = Number(process.env.SHOP_POOL);
-const database = process.env.SHOP_DATABASE && connect(process.env.SHOP_DATABASE);
+const database = process.env.PGDATABASE && connect();
 
-function connect(connectionString) {
-  const pool = new (require("pg").Pool)({ connectionString, max: freePlaces });
+function connect() {
+  const pool = new (require("pg").Pool)({ max: freePlaces });
   pool.on("error", console.error);
   return pool;
 }

@@ -4,7 +4,6 @@ So the clients draw the pages' times, and all sides get the same ones.  An entry
 """
 
 import json
-import os
 import threading
 import time
 from collections.abc import Iterable, Iterator
@@ -48,7 +47,7 @@ def _run_query(seconds: float) -> None:
     import psycopg
 
     if not hasattr(_thread, "connection") or _thread.connection.closed:
-        _thread.connection = psycopg.connect(os.environ["SHOP_DATABASE"], autocommit=True)
+        _thread.connection = psycopg.connect(autocommit=True)
     if seconds:
         _thread.connection.execute("SELECT count(*), pg_sleep(%s) FROM products", [seconds])
     else:

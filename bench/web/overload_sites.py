@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -138,9 +138,9 @@ def open_lone_entries(room: Path, site: EntrySite) -> AbstractContextManager[Ent
 
 @contextmanager
 def prepare_site(
-    room: Path, trial: Trial, programs: Programs, database_url: str = "", open_entries: OpenEntries = open_lone_entries
+    room: Path, trial: Trial, programs: Programs, database: Mapping[str, str], open_entries: OpenEntries
 ) -> Iterator[Site]:
-    """The caller starts the site.  All its processes end with the block."""
+    """The caller starts the site.  All its processes end with the block.  `database` has libpq's variables."""
     server = trial.case.server
     site = replace(
         _draw_unused_site(trial.case.machines),
@@ -153,7 +153,7 @@ def prepare_site(
         "NODE_PATH": f"/usr/share/nodejs:{_NODE_DRIVER}/share/nodejs:{_NODE_DRIVER}/lib/nodejs",
         "BENCH": str(Path(__file__).resolve().parent),
         "SHOP_POOL": str(server.slots),
-        "SHOP_DATABASE": database_url,
+        **database,
     }
     with open_entries(room, site) as entries:
         if trial.side is Side.LANES:
