@@ -43,6 +43,7 @@ RESTED_S = IDLE_S + 10
 FINDING_S = 15.0
 """The findings come from a copy of the releases' record, which an agent reads every 5 s."""
 MEMORY_NOISE = 0.02
+SAMPLE_DELAYS_S = (0, 7, 14, 21, 28)
 STALL = """from tasks import app, work
 assert len(app.control.cancel_consumer("mail", reply=True, limit=4, timeout=60)) == 4
 for number in range(10):
@@ -62,10 +63,22 @@ def measure_between_stall_checks(lab: ReleaseLab, machine: str) -> Memory:
     )
 
 
+def sum_anonymous_mb(units: Memory) -> float:
+    return sum(unit.anonymous for unit in units.values())
+
+
 def measure_idle_memory(lab: ReleaseLab, deployed_s: float) -> dict[str, Memory]:
-    """Measure both machines of the application, at a fixed time after a deploy."""
-    time.sleep(max(0.0, deployed_s + RESTED_S - time.monotonic()))
-    memory = {machine: measure_between_stall_checks(lab, machine) for machine in APPS}
+    """Measure both machines of the application, at fixed times after a deploy.
+
+    The median counts, because a unit may run a short-lived process just then.
+    """
+    samples: dict[str, list[Memory]] = {machine: [] for machine in APPS}
+    for delay_s in SAMPLE_DELAYS_S:
+        time.sleep(max(0.0, deployed_s + RESTED_S + delay_s - time.monotonic()))
+        for machine in APPS:
+            samples[machine].append(measure_between_stall_checks(lab, machine))
+    print({machine: [round(sum_anonymous_mb(units)) for units in samples[machine]] for machine in APPS})
+    memory = {machine: sorted(samples[machine], key=sum_anonymous_mb)[len(SAMPLE_DELAYS_S) // 2] for machine in APPS}
     for machine, units in memory.items():
         assert "proxy" in units
         assert "release-runner" not in units
@@ -75,8 +88,7 @@ def measure_idle_memory(lab: ReleaseLab, deployed_s: float) -> dict[str, Memory]
 
 def idle_memory_has_not_grown(before: Mapping[str, Memory], after: Mapping[str, Memory]) -> None:
     for machine in APPS:
-        old_mb, new_mb = (sum(unit.anonymous for unit in memory[machine].values()) for memory in (before, after))
-        assert new_mb <= old_mb * (1 + MEMORY_NOISE), machine
+        assert sum_anonymous_mb(after[machine]) <= sum_anonymous_mb(before[machine]) * (1 + MEMORY_NOISE), machine
 
 
 def open_with_the_older_release(lab: ReleaseLab, storage: ObjectStorage) -> None:

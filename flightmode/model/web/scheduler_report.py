@@ -22,7 +22,7 @@ class SchedulerReport:
     """The requests for this machine's application, whichever entry they have reached."""
 
     limit: int = 0
-    """How many requests the application can run at once, as the scheduler has learnt."""
+    """How many requests may run at once.  Quick and slow ones each count with their limit, if that has been reached."""
     waiting: int = 0
     """The requests in the queue now."""
     requests: int = 0

@@ -83,7 +83,7 @@ impl<B: Body + Unpin> Body for ReadToEnd<B> {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map(B::size_hint).unwrap_or_default()
+        self.0.as_ref().map_or_default(B::size_hint)
     }
 }
 

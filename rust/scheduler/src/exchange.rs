@@ -1,7 +1,7 @@
 //! Passes one request to the application when its turn has come, and the response back, both unchanged.
 //!
-//! If the application fails, the connection to HAProxy is closed without a response.  HAProxy then does what it does
-//! without the scheduler: it repeats a GET, and answers anything else with 502.
+//! If the application accepts the request and then fails, the connection to HAProxy is closed without a response.
+//! HAProxy then does what it does without the scheduler: it repeats a GET, and answers anything else with 502.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ pub struct Route {
     app: String,
     longest_wait: Duration,
     most_running: usize,
-    /// For the response's head.  HAProxy leaves it to us where it could not count its own 504.
+    /// For the response's head.  Only the backend that skips the router sets it.
     pub timeout: Option<Duration>,
 }
 
@@ -85,7 +85,7 @@ impl Exchange {
         let verdict = tokio::select! {
             biased;
             () = reply.closed(), if !must_run => {
-                ticket.note_leaving();
+                ticket.note_disconnect();
                 return;
             }
             verdict = verdict => verdict,
@@ -93,7 +93,7 @@ impl Exchange {
         if verdict != Ok(Verdict::Start) {
             return drop(reply.send(build_unanswered(StatusCode::SERVICE_UNAVAILABLE, "refused")));
         }
-        let pass = Pass {
+        let forwarder = Forwarder {
             upgrade,
             longest_wait: self.route.longest_wait,
             must_run,
@@ -101,14 +101,15 @@ impl Exchange {
         if let Ok(Ok(app)) = timeout(CONNECT_WITHIN, TcpStream::connect(self.route.app.as_str())).await {
             // Without it, a small write can wait 40 ms for an acknowledgement.
             if app.set_nodelay(true).is_ok() {
-                pass.run(app, request, reply, Some(ticket)).await;
+                forwarder.run(app, request, reply, Some(ticket)).await;
             }
             return;
         }
+        // The application accepts no connection.  The request has not run, so HAProxy may try another machine.
         drop(ticket);
         request.headers_mut().insert(HEADER, self.route.header);
         if let Ok(haproxy) = UnixStream::connect(&*self.return_socket).await {
-            pass.run(haproxy, request, reply, None).await;
+            forwarder.run(haproxy, request, reply, None).await;
         }
     }
 
@@ -154,14 +155,14 @@ pub fn build_unanswered(status: StatusCode, reason: &'static str) -> Response<Bo
     response
 }
 
-/// The way of a request that has got its turn.
-struct Pass {
+/// Forwards a request that has got its turn.
+struct Forwarder {
     upgrade: Option<OnUpgrade>,
     longest_wait: Duration,
     must_run: bool,
 }
 
-impl Pass {
+impl Forwarder {
     async fn run<S>(self, stream: S, request: Request<Body>, mut reply: Reply, mut ticket: Option<Ticket>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -175,7 +176,7 @@ impl Pass {
             return;
         };
         // A server may drop a request whose connection closes before it is read.
-        let shows_leaving = !(self.must_run && reply.is_closed());
+        let forwards_disconnect = !(self.must_run && reply.is_closed());
         let mut response = std::pin::pin!(sender.send_request(request.map(ReadToEnd::new)));
         drop(sender);
         let mut is_open = true;
@@ -186,37 +187,38 @@ impl Pass {
                     is_open = false;
                 }
                 response = &mut response => break response,
-                () = reply.closed(), if shows_leaving => return self.show_leaving(connection, ticket).await,
+                () = reply.closed(), if forwards_disconnect => return self.forward_disconnect(connection, ticket).await,
                 () = std::future::ready(()), if !is_open => return,
             }
         };
         let Ok(response) = response else { return };
         let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if is_upgrade || is_event_stream(&response) {
-            // These last as long as their client likes, and cost an asynchronous server nothing.
+            // Free the slot: a stream lasts as long as its client likes, and holds no thread of an asynchronous server.
             ticket.take().inspect(Ticket::note_answer);
         }
         ticket.as_ref().inspect(|ticket| ticket.note_answer());
-        let is_heard = reply.send(response.map(Either::Left)).is_ok();
+        let is_client_connected = reply.send(response.map(Either::Left)).is_ok();
         if is_open {
             // This ends with the response's body, or when HAProxy no longer takes it.
             let _ = std::future::poll_fn(|context| connection.poll_without_shutdown(context)).await;
         }
-        if let Some(upgrade) = self.upgrade.filter(|_| is_upgrade && is_heard) {
+        if let Some(upgrade) = self.upgrade.filter(|_| is_upgrade && is_client_connected) {
             let _ = tunnel(upgrade, connection).await;
         }
     }
 
     /// Closes our half of the connection, which an asynchronous server reports as a disconnect.
     ///
-    /// A thread works on regardless, and so may a task.  So the slot is kept until the server closes its half, and at
-    /// least for the page's usual time.  Otherwise impatient clients could start any number of requests.
-    async fn show_leaving<S>(self, connection: ToApplication<S>, ticket: Option<Ticket>)
+    /// A thread works on regardless, and so may a task.  So the slot is kept until the response begins, at most for
+    /// `longest_wait`.  If the server closes without one, it is kept for the rest of the page's usual time, up to 5 s.
+    /// Otherwise impatient clients could start any number of requests.
+    async fn forward_disconnect<S>(self, connection: ToApplication<S>, ticket: Option<Ticket>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let Some(ticket) = ticket else { return };
-        let usual_end = sleep(ticket.note_leaving().min(Duration::from_secs(5)));
+        let usual_end = sleep(ticket.note_disconnect().min(Duration::from_secs(5)));
         let mut stream = connection.into_parts().io.into_inner();
         if stream.shutdown().await.is_ok() {
             match timeout(

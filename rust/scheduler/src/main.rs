@@ -1,7 +1,7 @@
-//! Stands between HAProxy and one machine's application, and keeps that from being overloaded.
+//! A proxy between HAProxy and one machine's application, which protects the application from overload.
 //!
-//! It learns how much the application can do at once, shares that fairly among pages and clients, and serves those
-//! who are still waiting.  It has no configuration.  Each module uses only those before it:
+//! It learns how much the application can do at once, shares that fairly among pages and clients, and prefers the
+//! requests that can still be answered in time.  It has no configuration.  Each module uses only those before it:
 //!
 //! - `rules` (in the library): which request starts when, without I/O
 //! - `queue`: lets a request wait for the rules' verdict

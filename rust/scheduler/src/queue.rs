@@ -16,8 +16,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn new(slow_record: usize) -> Rc<Self> {
-        let scheduler = RefCell::new(Scheduler::new(slow_record));
+    pub fn new(slow_safe_peak: usize) -> Rc<Self> {
+        let scheduler = RefCell::new(Scheduler::new(slow_safe_peak));
         let began = Instant::now();
         Rc::new(Self {
             began,
@@ -50,8 +50,8 @@ impl Queue {
         self.apply(|scheduler, now_s| scheduler.hold(now_s, duration.as_secs_f64()));
     }
 
-    pub fn slow_record(&self) -> usize {
-        self.scheduler.borrow().slow_record()
+    pub fn slow_safe_peak(&self) -> usize {
+        self.scheduler.borrow().slow_safe_peak()
     }
 
     pub fn report(&self) -> Report {
@@ -94,7 +94,7 @@ impl Ticket {
     }
 
     /// Notes that the client has left, and returns how much longer the request would usually run.
-    pub fn note_leaving(&self) -> Duration {
+    pub fn note_disconnect(&self) -> Duration {
         self.queue.apply(|scheduler, now_s| {
             scheduler.leave(now_s, self.id);
             Duration::from_secs_f64(scheduler.expect_rest_s(now_s, self.id))

@@ -1,10 +1,18 @@
 //! Decides which request starts when.  Pure: each call gets the time, in seconds since the scheduler's start.
 //!
 //! 1. A request joins a *flow* (`flow.rs`): that of its page (`pages.rs`), or one apart for a busy or costly client.
-//! 2. It starts if the limit of its flow's class has room (`limit.rs`).  A slow flow never gets the last slots.
+//! 2. It starts if the limit of its flow's class has room (`limit.rs`).  One slow flow gets about 4/5 of it.
 //! 3. Of the flows that wait, the one with the fewest running requests goes first (`admission.rs`).
 //! 4. A request holds its slot until its response has ended.
 //! 5. Each answer is compared with its flow's `usual_time.rs`, and the limits follow (`learning.rs`, `capacity.rs`).
+//!
+//! So this is an adaptive concurrency limit, with fair queuing between flows, and LIFO in a standing queue.  Terms:
+//!
+//! - A *slot* is the right to run one request, and the *load* is the number of running requests.
+//! - A flow's *class* is quick or slow.  The *heaviest* flow is the one that holds the most slots for longest.
+//! - An answer is *prompt* if it comes near its flow's mean time, and otherwise *in time* or *overdue*.  Each is a
+//!   *vote* on whether the application is overloaded.  Only a delay of over `PATIENCE_S` is reported as *late*.
+//! - A *cut* lowers a limit, and an *episode* is a series of cuts.
 //!
 //! `tests/simulation/` runs these rules against generated sites.
 
@@ -37,8 +45,8 @@ pub const LONGEST_HOLD_S: f64 = 15.0;
 /// A visitor who is delayed for longer is hurt.
 const PATIENCE_S: f64 = 2.0;
 /// A slow flow may start a request while it holds fewer than this many times the free slots.  Alone, it gets 4/5.
-const HELD_PER_FREE: usize = 4;
-/// The pace at which unknown requests get slots.  Late answers stop it before it is far beyond the threads.
+const RUNNING_PER_FREE_SLOT: usize = 4;
+/// Slots a second for flows of unknown duration.  Overdue answers stop that growth soon after the threads run out.
 const RAMP_PER_S: f64 = 10.0;
 const MOST_REMEMBERED: usize = 4096;
 const SWEEP_EVERY_S: f64 = 60.0;
@@ -50,7 +58,7 @@ pub struct Arrival<'a> {
     pub client: IpAddr,
     /// It is refused after this wait.
     pub longest_wait_s: f64,
-    /// The user's bound on all running requests, or 0.
+    /// `entry.app_threads`, or 0 for no bound.
     pub most_running: usize,
 }
 
@@ -63,18 +71,18 @@ pub enum Verdict {
 
 #[derive(Clone, Copy)]
 struct Run {
-    place: u64,
+    start_number: u64,
     started_s: f64,
     load: Load,
     answered_s: Option<f64>,
-    has_voted_late: bool,
+    has_voted_overdue: bool,
 }
 
 struct Request {
     flow: FlowKey,
     client: IpAddr,
     arrived_s: f64,
-    refused_s: f64,
+    deadline_s: f64,
     run: Option<Run>,
     is_late: bool,
     is_hurt: bool,
@@ -93,7 +101,7 @@ pub struct Scheduler {
     tally: Tally,
     verdicts: Vec<(Id, Verdict)>,
     arrivals: FadingSum,
-    /// The flow that holds the most slots for longest.  It may only be slow itself, so it votes only while it is alone.
+    /// It may only be slow itself, so it votes only while it is alone.
     heaviest: Option<FlowKey>,
     others_voted_s: Option<f64>,
     last_id: Id,
@@ -105,16 +113,16 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// `slow_record` comes from the previous scheduler.  Slow pages would need minutes to prove that again.
-    pub fn new(slow_record: usize) -> Self {
+    /// `slow_safe_peak` comes from the previous worker, because it would take minutes to learn it again.
+    pub fn new(slow_safe_peak: usize) -> Self {
         let mut scheduler = Self::default();
-        scheduler.capacity.limits[Class::Slow].recall(slow_record);
+        scheduler.capacity.limits[Class::Slow].restore_safe_peak(slow_safe_peak);
         scheduler
     }
 
     /// Returns the most slow requests that have run at once without harm.
-    pub fn slow_record(&self) -> usize {
-        self.capacity.limits[Class::Slow].record()
+    pub fn slow_safe_peak(&self) -> usize {
+        self.capacity.limits[Class::Slow].safe_peak()
     }
 
     pub fn is_idle(&self) -> bool {
@@ -146,7 +154,7 @@ impl Scheduler {
         flow.waiting.insert(id, now_s);
         flow.arrivals.add(now_s, 1.0);
         flow.surplus.add(now_s, 1.0);
-        flow.used_s = now_s;
+        flow.last_arrival_s = now_s;
         self.waiting += 1;
         self.arrivals.add(now_s, 1.0);
         *self.open_by_client.entry(client).or_default() += 1;
@@ -159,12 +167,12 @@ impl Scheduler {
             },
         );
         self.active.insert(key.clone());
-        let refused_s = now_s + arrival.longest_wait_s;
+        let deadline_s = now_s + arrival.longest_wait_s;
         let request = Request {
             flow: key,
             client,
             arrived_s: now_s,
-            refused_s,
+            deadline_s,
             run: None,
             is_late: false,
             is_hurt: false,
@@ -221,7 +229,7 @@ impl Scheduler {
             let is_heaviest = self.heaviest.as_ref() == Some(&request.flow);
             self.flow_mut(&request.flow)
                 .note_end(now_s, now_s - started_s, now_s - answered_s, is_heaviest);
-            self.tally.current(now_s).answers_beside_queue += u64::from(self.waiting > 0);
+            self.tally.current(now_s).answers_while_queued += u64::from(self.waiting > 0);
         }
         self.dispatch(now_s);
     }
@@ -238,14 +246,14 @@ impl Scheduler {
             self.flows
                 .get_mut(key)
                 .expect("an active flow is kept")
-                .look_at_running(now_s);
+                .update_age(now_s);
         }
         let weights = self.active.iter().map(|key| (key, self.flows[key].weight()));
         self.heaviest = weights
             .max_by(|left, right| left.1.total_cmp(&right.1))
             .map(|(key, _)| key.clone());
-        let is_overdue = self.look_at_requests(now_s, elapsed_s);
-        self.capacity.count_votes(now_s, is_overdue);
+        let has_overdue = self.check_open_requests(now_s, elapsed_s);
+        self.capacity.count_votes(now_s, has_overdue);
         let load = self.measure_load();
         for class in CLASSES {
             self.capacity.limits[class].note_load(now_s, load.running[class], load.has_queue[class]);
@@ -267,11 +275,7 @@ impl Scheduler {
                 load.running[class]
             }
         };
-        let mut limit = CLASSES
-            .into_iter()
-            .map(in_use)
-            .sum::<usize>()
-            .max(self.capacity.limits[Class::Slow].get().min(1));
+        let mut limit = CLASSES.into_iter().map(in_use).sum::<usize>().max(1);
         if self.most_running > 0 {
             limit = limit.min(self.most_running);
         }
@@ -291,11 +295,12 @@ impl Scheduler {
             return now_s - request.arrived_s;
         };
         let waited_s = run.started_s - request.arrived_s;
-        let late_after_s = self.flows[&request.flow]
+        let overdue_after_s = self.flows[&request.flow]
             .usual
-            .late_after_s()
-            .filter(|_| !self.capacity.may_grow());
-        let overdue_s = late_after_s.map_or(0.0, |late_s| run.answered_s.unwrap_or(now_s) - run.started_s - late_s);
+            .overdue_after_s()
+            .filter(|_| self.capacity.is_congested());
+        let overdue_s =
+            overdue_after_s.map_or(0.0, |after_s| run.answered_s.unwrap_or(now_s) - run.started_s - after_s);
         waited_s + overdue_s.max(0.0)
     }
 
@@ -325,11 +330,11 @@ impl Scheduler {
         self.waiting -= usize::from(request.run.is_none());
         let flow = self.flow_mut(&request.flow);
         match request.run {
-            Some(run) => flow.running.remove(&run.place),
+            Some(run) => flow.running.remove(&run.start_number),
             None => flow.waiting.remove(&id),
         };
         if flow.running.is_empty() {
-            flow.look_at_running(request.arrived_s);
+            flow.reset_age();
             if flow.waiting.is_empty() {
                 self.active.remove(&request.flow);
             }
@@ -346,7 +351,7 @@ impl Scheduler {
         self.pages.forget_unused(now_s);
         let active = &self.active;
         self.flows.retain(|key, flow| {
-            active.contains(key) || (key.senders == Senders::Visitors && now_s - flow.used_s < 24.0 * 3600.0)
+            active.contains(key) || (key.senders == Senders::Visitors && now_s - flow.last_arrival_s < 24.0 * 3600.0)
         });
         if self.flows.len() > MOST_REMEMBERED + active.len() {
             self.flows.retain(|key, _| active.contains(key));

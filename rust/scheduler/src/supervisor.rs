@@ -15,8 +15,10 @@ use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
+use crate::worker::HEARTBEAT;
+
 pub const WORKER_OPTION: &str = "--worker";
-pub const HEARTBEAT: Duration = Duration::from_secs(1);
+
 const SOCKET: &str = "scheduler.sock";
 /// Missed heartbeats are counted, and not timed, so that a pause of the whole machine kills no worker.
 const MOST_MISSED: u32 = 5;

@@ -1,6 +1,7 @@
 //! Takes HAProxy's connections, and the commands of the entry's controller.
 //!
-//! A command is a request whose header `X-Forwarded-Scheduler` is `ping`, `report` or `hold MILLISECONDS`.
+//! A command is a request whose header `X-Forwarded-Scheduler` is `ping` (HAProxy's check), `report` (the controller),
+//! or `hold MILLISECONDS`, which starts no request for that long.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -24,42 +25,42 @@ use tokio::time::{sleep, timeout};
 
 use crate::exchange::{Body, Exchange, HEADER, LARGEST_HEAD_BYTES, MOST_HEADERS, Route, build_unanswered};
 use crate::queue::Queue;
-use crate::supervisor::HEARTBEAT;
 
+pub const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETURN_SOCKET: &str = "scheduler-return.sock";
-/// Has `Scheduler::slow_record`, for the next worker.
-const RECORD_FILE: &str = "scheduler.record";
+/// Has `Scheduler::slow_safe_peak`, for the next worker.
+const PEAK_FILE: &str = "scheduler.peak";
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// As HAProxy's `hard-stop-after`.  One WebSocket would keep an old worker for ever.
-const LONGEST_STAY: Duration = Duration::from_hours(24);
+const DRAIN_TIMEOUT: Duration = Duration::from_hours(24);
 
 #[derive(Clone)]
 struct Worker {
     queue: Rc<Queue>,
     return_socket: Rc<PathBuf>,
-    is_leaving: Rc<Cell<bool>>,
+    is_draining: Rc<Cell<bool>>,
     /// Each task has a copy, so the channel closes when the last one has ended.
-    _is_busy: mpsc::Sender<()>,
+    _task_guard: mpsc::Sender<()>,
 }
 
 /// Serves until the supervisor has gone, and then until all requests have ended.
 pub async fn serve(run_dir: &Path) -> io::Result<()> {
-    // After a panic, the rules' books may be wrong.  The supervisor starts a new worker.
+    // After a panic, the scheduler's state may be inconsistent.  The supervisor starts a new worker.
     let report_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report_panic(panic);
         std::process::abort();
     }));
-    let (is_busy, mut all_ended) = mpsc::channel(1);
-    let record_file = run_dir.join(RECORD_FILE);
-    let slow_record = std::fs::read_to_string(&record_file)
+    let (task_guard, mut all_ended) = mpsc::channel(1);
+    let peak_file = run_dir.join(PEAK_FILE);
+    let slow_safe_peak = std::fs::read_to_string(&peak_file)
         .ok()
         .and_then(|text| text.parse().ok());
     let worker = Worker {
-        queue: Queue::new(slow_record.unwrap_or_default()),
+        queue: Queue::new(slow_safe_peak.unwrap_or_default()),
         return_socket: Rc::new(run_dir.join(RETURN_SOCKET)),
-        is_leaving: Rc::default(),
-        _is_busy: is_busy,
+        is_draining: Rc::default(),
+        _task_guard: task_guard,
     };
     spawn_local(worker.queue.clone().keep_ticking());
     let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -67,13 +68,13 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
     let listener = UnixListener::from_std(listener)?;
     tokio::select! {
         () = worker.keep_accepting(&listener) => {}
-        () = keep_saving_record(&worker.queue, &record_file) => {}
+        () = keep_saving_peak(&worker.queue, &peak_file) => {}
         outcome = send_heartbeats() => outcome?,
     }
     refuse_connections(listener, &worker)?;
-    worker.is_leaving.set(true);
+    worker.is_draining.set(true);
     drop(worker);
-    let _ = timeout(LONGEST_STAY, all_ended.recv()).await;
+    let _ = timeout(DRAIN_TIMEOUT, all_ended.recv()).await;
     Ok(())
 }
 
@@ -89,13 +90,13 @@ fn refuse_connections(listener: UnixListener, worker: &Worker) -> io::Result<()>
     Ok(())
 }
 
-async fn keep_saving_record(queue: &Queue, file: &Path) {
-    let mut saved = queue.slow_record();
+async fn keep_saving_peak(queue: &Queue, file: &Path) {
+    let mut saved = queue.slow_safe_peak();
     loop {
         sleep(SAVE_EVERY).await;
-        let record = queue.slow_record();
-        if record != std::mem::replace(&mut saved, record)
-            && let Err(error) = std::fs::write(file, record.to_string())
+        let safe_peak = queue.slow_safe_peak();
+        if safe_peak != std::mem::replace(&mut saved, safe_peak)
+            && let Err(error) = std::fs::write(file, safe_peak.to_string())
         {
             eprintln!("flightmode-scheduler: {}: {error}", file.display());
         }
@@ -145,7 +146,7 @@ impl Worker {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<Body>, oneshot::error::RecvError> {
         let header = request.headers_mut().remove(HEADER);
         let Some(route) = header.clone().and_then(Route::parse) else {
-            return Ok(self.obey(
+            return Ok(self.run_command(
                 header
                     .as_ref()
                     .and_then(|command| command.to_str().ok())
@@ -153,8 +154,8 @@ impl Worker {
             ));
         };
         let (reply, response) = oneshot::channel();
-        let patience = route.timeout;
-        let is_leaving = self.is_leaving.clone();
+        let head_timeout = route.timeout;
+        let is_draining = self.is_draining.clone();
         let exchange = Exchange {
             queue: self.queue.clone(),
             return_socket: self.return_socket.clone(),
@@ -164,14 +165,14 @@ impl Worker {
             exchange.run(request, reply).await;
             drop(self);
         });
-        let mut response = match patience {
-            Some(patience) => timeout(patience, response)
+        let mut response = match head_timeout {
+            Some(head_timeout) => timeout(head_timeout, response)
                 .await
                 .unwrap_or_else(|_| Ok(build_unanswered(StatusCode::GATEWAY_TIMEOUT, "timeout")))?,
             None => response.await?,
         };
         // HAProxy reuses some connections, and closes them when they are idle.  A busy one would keep us for ever.
-        if is_leaving.get() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        if is_draining.get() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -179,7 +180,7 @@ impl Worker {
         Ok(response)
     }
 
-    fn obey(&self, command: &str) -> Response<Body> {
+    fn run_command(&self, command: &str) -> Response<Body> {
         let hold_ms = command
             .strip_prefix("hold ")
             .and_then(|milliseconds| milliseconds.parse().ok());

@@ -6,7 +6,7 @@ The way of a request
   1. HAProxy terminates TLS, limits each client's connections, and replaces the forwarding headers.
   2. It passes the request to this machine's application.  If that is down or drained, the request goes to another
      entry over mutual TLS.  Each request gets a new connection to the application, so that the application's short
-     keep-alive timeout can't break one.  On the application's machine, it waits for its turn in the scheduler.
+     keep-alive timeout can't break one.  On the application's machine, the request passes the scheduler.
   3. A request that the application may have seen is retried only if it is a GET, HEAD or OPTIONS.  If no application is
      up, the customer gets the maintenance page.
   4. nginx has no port.  HAProxy sends it requests for static files, and bodies that are large or of unknown

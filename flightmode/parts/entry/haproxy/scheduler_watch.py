@@ -18,8 +18,8 @@ from flightmode.store import codec
 
 SILENT_S: Final = 20.0
 """How long the scheduler may be silent.  A restart, or the replacement of a hung worker, takes less."""
-_ANSWERS_S: Final = 0.5
-_LONGEST_PAGE: Final = 80
+_REPORT_TIMEOUT_S: Final = 0.5
+_LONGEST_PAGE_NAME: Final = 80
 
 
 class SchedulerWatch:
@@ -54,7 +54,7 @@ async def _fetch_report(socket_path: str) -> SchedulerReport | None:
     """Return None if no report comes in time."""
     body = b""
     try:
-        async with asyncio.timeout(_ANSWERS_S):
+        async with asyncio.timeout(_REPORT_TIMEOUT_S):
             with closing(HttpStream(*await asyncio.open_unix_connection(socket_path))) as stream:
                 status, _ = await stream.send_request("GET", "/", [("Host", "scheduler"), (scheduler.HEADER, "report")])
                 while (part := await stream.read_body_part()) is not None:
@@ -76,7 +76,7 @@ def mask_page(name: str) -> str:
     """Mask a name like `GET /orders/*?page` as the access log masks a path.  A client has chosen each part of it."""
     page, mark, query = name.partition("?")
     parameters = "&".join(map(_mask_part, query.split("&"))) if query else ""
-    return f"{' '.join(map(_mask_part, page.split(' ', 1)))}{mark}{parameters}"[:_LONGEST_PAGE]
+    return f"{' '.join(map(_mask_part, page.split(' ', 1)))}{mark}{parameters}"[:_LONGEST_PAGE_NAME]
 
 
 def _mask_part(text: str) -> str:

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::capacity::Load;
 use super::flow::{Flow, FlowKey, Senders};
 use super::limit::{ByClass, CLASSES, Class};
-use super::{HELD_PER_FREE, MOST_REMEMBERED, RAMP_PER_S, Run, Scheduler, Verdict};
+use super::{MOST_REMEMBERED, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Run, Scheduler, Verdict};
 
 /// A browser opens up to six connections.
 const BUSY_CLIENT_REQUESTS: usize = 6;
@@ -24,11 +24,11 @@ impl Scheduler {
                 return;
             };
             self.last_id += 1;
-            let place = self.last_id;
-            let running = self.count_suspects(load);
+            let start_number = self.last_id;
+            let running = self.count_running_without_victims(load);
             let flow = self.flow_mut(&key);
             flow.waiting.remove(&id);
-            flow.running.insert(place, now_s);
+            flow.running.insert(start_number, now_s);
             flow.surplus.add(now_s, -1.0);
             self.waiting -= 1;
             let has_queue = ByClass(CLASSES.map(|class| self.capacity.limits[class].has_had_queue(now_s)));
@@ -38,11 +38,11 @@ impl Scheduler {
                 slow_ends: self.capacity.slow_ends,
             };
             let run = Run {
-                place,
+                start_number,
                 started_s: now_s,
                 load,
                 answered_s: None,
-                has_voted_late: false,
+                has_voted_overdue: false,
             };
             self.requests.get_mut(&id).expect("a waiting request is known").run = Some(run);
             self.verdicts.push((id, Verdict::Start));
@@ -57,19 +57,20 @@ impl Scheduler {
         }
         let slow_limit = self.capacity.limits[Class::Slow].get();
         let slow_flows = flows().filter(|(_, flow)| flow.class() == Class::Slow);
-        let most_held = slow_flows.map(|(_, flow)| flow.running.len()).max().unwrap_or_default();
+        let largest_flow = slow_flows.map(|(_, flow)| flow.running.len()).max().unwrap_or_default();
         // What a flow still holds from before a cut must not keep the others out.
-        let excess = most_held.saturating_sub((slow_limit * HELD_PER_FREE).div_ceil(HELD_PER_FREE + 1));
+        let excess =
+            largest_flow.saturating_sub((slow_limit * RUNNING_PER_FREE_SLOT).div_ceil(RUNNING_PER_FREE_SLOT + 1));
         let new_starts_s = || {
             flows()
-                .filter(|(_, flow)| flow.is_new())
+                .filter(|(_, flow)| flow.has_no_answer())
                 .flat_map(|(_, flow)| flow.running.values())
         };
         let ramp_s = now_s - new_starts_s().copied().fold(now_s, f64::min);
         let is_ramp_used_up = new_starts_s().count() as f64 >= FIRST_SLOTS + RAMP_PER_S * ramp_s;
         let may_start = |flow: &Flow| {
-            let held = flow.running.len();
-            if held > 0 && flow.is_new() && is_ramp_used_up {
+            let running = flow.running.len();
+            if running > 0 && flow.has_no_answer() && is_ramp_used_up {
                 return false;
             }
             if flow.class() == Class::Quick {
@@ -77,8 +78,8 @@ impl Scheduler {
             }
             let free = slow_limit.saturating_sub(load.running[Class::Slow] - excess).min(room);
 
-            let is_doubted = held > 0 && flow.is_unproven() && !self.capacity.may_grow();
-            held < HELD_PER_FREE * free && !is_doubted
+            let is_suspect = running > 0 && flow.is_unproven() && self.capacity.is_congested();
+            running < RUNNING_PER_FREE_SLOT * free && !is_suspect
         };
         let rank = |flow: &Flow| (flow.running.len(), (1000.0 * flow.expected_duration_s()) as u64);
         let ready = flows().filter(|(_, flow)| !flow.waiting.is_empty() && may_start(flow));
@@ -115,9 +116,9 @@ impl Scheduler {
         };
         let is_long = visitors
             .usual
-            .late_after_s()
-            .is_some_and(|late_after_s| took_s > 3.0 * late_after_s);
-        if is_long && visitors.in_time.0 > run.started_s {
+            .overdue_after_s()
+            .is_some_and(|overdue_after_s| took_s > 3.0 * overdue_after_s);
+        if is_long && visitors.in_time_started_s > run.started_s {
             if self.costly.len() >= MOST_REMEMBERED {
                 self.costly.clear();
             }

@@ -1,8 +1,9 @@
-//! Learns the application's capacity from the answers that come late.
+//! Learns the application's capacity from the answers that come overdue.
 //!
-//! Each request *votes* once: it was answered in its page's usual time, or it is late.  One slow page proves nothing,
-//! so the limits are cut only when most pages are late.  And the load must be able to explain the delay.  A stall, such
-//! as a failover, begins at a load that has done no harm before, so it cuts nothing, and its answers teach nothing.
+//! A request votes at most once: in time, or overdue.  Long-running flows and those without a usual time don't vote,
+//! and the heaviest flow only while no other does.  One slow page proves nothing, so the limits are cut only when most
+//! flows are overdue.  And the load must be able to explain the delay.  A stall, such as a failover, begins at a load
+//! that has done no harm before, so it cuts nothing, and its answers don't change the usual times.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,19 +11,20 @@ use super::flow::FlowKey;
 use super::limit::{ByClass, CLASSES, Class, Limit};
 use super::usual_time::Trust;
 
-const VOTES_COUNT_S: f64 = 2.0;
+const VOTE_WINDOW_S: f64 = 2.0;
 /// When requests that take longer hold all threads, visitors are hurt.
 const HARMFUL_S: f64 = 1.6;
 const SILENCE_S: f64 = 0.5;
 const MOST_VOTES: usize = 24;
-/// A page is late if this share of its requests is.  One full process of a server's two delays only half of them.
-const LATE_SHARE: f64 = 0.3;
+/// A flow is overdue if this share of its requests is.  If one of two processes is full, only half of them are delayed.
+const OVERDUE_SHARE: f64 = 0.3;
 
-/// What ran, and what waited, when a request started.
+/// The running requests and the queues of each class.  A running request keeps those of its start.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Load {
     pub running: ByClass<usize>,
     pub has_queue: ByClass<bool>,
+    /// How many slow requests had ended by then.
     pub slow_ends: usize,
 }
 
@@ -31,24 +33,24 @@ struct Vote {
     cast_s: f64,
     flow: FlowKey,
     /// None if it was in time.
-    late_beside: Option<Load>,
+    load_if_overdue: Option<Load>,
 }
 
 #[derive(Debug)]
 pub struct Capacity {
     pub limits: ByClass<Limit>,
     votes: VecDeque<Vote>,
-    /// When the latest late request started, until a later one is answered in time.  No limit grows meanwhile.
-    doubted_s: Option<f64>,
-    late_s: f64,
-    in_time_s: f64,
+    /// When the latest overdue request started, until a later one is answered in time.  No limit grows meanwhile.
+    overdue_started_s: Option<f64>,
+    last_overdue_s: f64,
+    last_in_time_s: f64,
     /// How many slow requests have ended so far.
     pub slow_ends: usize,
-    answered_s: f64,
+    last_answer_s: f64,
     /// When the application last answered again after a silence.
     resumed_s: f64,
     /// When a cut was last taken back.
-    acquitted_s: f64,
+    cut_reverted_s: f64,
 }
 
 impl Default for Capacity {
@@ -56,38 +58,42 @@ impl Default for Capacity {
         Self {
             limits: ByClass(CLASSES.map(Limit::new)),
             votes: VecDeque::new(),
-            doubted_s: None,
-            late_s: f64::NEG_INFINITY,
-            in_time_s: f64::NEG_INFINITY,
+            overdue_started_s: None,
+            last_overdue_s: f64::NEG_INFINITY,
+            last_in_time_s: f64::NEG_INFINITY,
             slow_ends: 0,
-            answered_s: f64::NEG_INFINITY,
+            last_answer_s: f64::NEG_INFINITY,
             resumed_s: f64::NEG_INFINITY,
-            acquitted_s: f64::NEG_INFINITY,
+            cut_reverted_s: f64::NEG_INFINITY,
         }
     }
 }
 
 impl Capacity {
-    /// Takes an answer, and returns how far its page may learn from it.
-    pub fn weigh_answer(&mut self, now_s: f64, started_s: f64, load: Load, is_late: bool, has_voted: bool) -> Trust {
-        let silent_s = now_s - std::mem::replace(&mut self.answered_s, now_s);
-        if is_late && silent_s > SILENCE_S && self.in_time_s > self.resumed_s {
+    /// Returns how much this answer may change its flow's usual time.
+    ///
+    /// Not at all after a stall or under heavy load.  Fully if the page itself has become slower, or a cut was just
+    /// reverted.  Otherwise slowly.
+    pub fn weigh_answer(&mut self, now_s: f64, started_s: f64, load: Load, is_overdue: bool, is_voter: bool) -> Trust {
+        let silent_s = now_s - std::mem::replace(&mut self.last_answer_s, now_s);
+        if is_overdue && silent_s > SILENCE_S && self.last_in_time_s > self.resumed_s {
             self.resumed_s = now_s;
         }
         let is_harmless = |class| !self.limits[class].may_cause_delay(load.running[class], load.has_queue[class]);
         let is_light = |class| !load.has_queue[class] || self.limits[class].is_light(now_s, load.running[class]);
-        let are_others_in_time = !has_voted && self.late_s < started_s - VOTES_COUNT_S && self.in_time_s > started_s;
-        let is_slower = is_late && (are_others_in_time || CLASSES.into_iter().all(is_harmless));
+        let are_others_in_time =
+            !is_voter && self.last_overdue_s < started_s - VOTE_WINDOW_S && self.last_in_time_s > started_s;
+        let is_page_slower = is_overdue && (are_others_in_time || CLASSES.into_iter().all(is_harmless));
         match () {
-            () if is_late && started_s < self.resumed_s => Trust::None,
-            () if is_slower || now_s - self.acquitted_s < VOTES_COUNT_S => Trust::Full,
-            () if CLASSES.into_iter().all(is_light) => Trust::Some,
-            () => Trust::None,
+            () if is_overdue && started_s < self.resumed_s => Trust::Untrusted,
+            () if is_page_slower || now_s - self.cut_reverted_s < VOTE_WINDOW_S => Trust::Full,
+            () if CLASSES.into_iter().all(is_light) => Trust::Partial,
+            () => Trust::Untrusted,
         }
     }
 
-    pub fn may_grow(&self) -> bool {
-        self.doubted_s.is_none()
+    pub fn is_congested(&self) -> bool {
+        self.overdue_started_s.is_some()
     }
 
     pub fn note_prompt_answer(&mut self, now_s: f64, load: Load) {
@@ -97,27 +103,29 @@ impl Capacity {
     }
 
     pub fn vote_in_time(&mut self, now_s: f64, flow: &FlowKey, started_s: f64) {
-        self.in_time_s = now_s;
-        self.doubted_s = self.doubted_s.filter(|doubted_s| started_s <= *doubted_s);
+        self.last_in_time_s = now_s;
+        self.overdue_started_s = self
+            .overdue_started_s
+            .filter(|overdue_started_s| started_s <= *overdue_started_s);
 
         self.add_vote(Vote {
             cast_s: now_s,
             flow: flow.clone(),
-            late_beside: None,
+            load_if_overdue: None,
         });
     }
 
-    pub fn vote_late(&mut self, now_s: f64, flow: &FlowKey, started_s: f64, load: Load) {
-        self.late_s = now_s;
-        self.doubted_s = Some(self.doubted_s.unwrap_or(started_s).max(started_s));
+    pub fn vote_overdue(&mut self, now_s: f64, flow: &FlowKey, started_s: f64, load: Load) {
+        self.last_overdue_s = now_s;
+        self.overdue_started_s = Some(self.overdue_started_s.unwrap_or(started_s).max(started_s));
         self.add_vote(Vote {
             cast_s: now_s,
             flow: flow.clone(),
-            late_beside: Some(load),
+            load_if_overdue: Some(load),
         });
     }
 
-    /// Takes the answer of a request that has voted late.
+    /// Takes the answer of a request that has voted overdue.
     ///
     /// `slowest_s` is how long a request of the slowest flow takes.
     pub fn note_delay(&mut self, now_s: f64, started_s: f64, load: Load, delay_s: f64, slowest_s: f64) {
@@ -137,7 +145,7 @@ impl Capacity {
         // A cut of the quick requests can't help while the slow ones hold the threads.
         let class = if may_be_slow_ones { Class::Slow } else { Class::Quick };
         if self.limits[class].note_delay(started_s, load.running[class], delay_s) {
-            self.acquitted_s = now_s;
+            self.cut_reverted_s = now_s;
         }
     }
 
@@ -148,43 +156,50 @@ impl Capacity {
         self.votes.push_back(vote);
     }
 
-    /// Counts the votes, and cuts a limit if they say so.  `is_overdue`: a request that has voted late still runs.
-    pub fn count_votes(&mut self, now_s: f64, is_overdue: bool) {
-        self.votes.retain(|vote| now_s - vote.cast_s < VOTES_COUNT_S);
-        if self.votes.is_empty() && !is_overdue {
-            self.doubted_s = None;
+    /// Counts the votes, and cuts a limit if they say so.  `has_overdue`: a request that has voted overdue still runs.
+    pub fn count_votes(&mut self, now_s: f64, has_overdue: bool) {
+        self.votes.retain(|vote| now_s - vote.cast_s < VOTE_WINDOW_S);
+        if self.votes.is_empty() && !has_overdue {
+            self.overdue_started_s = None;
         }
-        if !self.are_most_pages_late() || now_s - self.acquitted_s < VOTES_COUNT_S {
+        if !self.are_most_flows_overdue() || now_s - self.cut_reverted_s < VOTE_WINDOW_S {
             return;
         }
-        let late: Vec<Load> = self.votes.drain(..).filter_map(|vote| vote.late_beside).collect();
-        let suspects: Vec<(Class, usize, bool)> = CLASSES
+        let overdue: Vec<Load> = self.votes.drain(..).filter_map(|vote| vote.load_if_overdue).collect();
+        let overloaded: Vec<(Class, usize, bool)> = CLASSES
             .into_iter()
-            .filter_map(|class| self.find_harmful_load(class, &late))
+            .filter_map(|class| self.find_harmful_load(class, &overdue))
             .collect();
         // A class with a queue takes all that it gets, so it is the likelier cause.
-        let has_any_queue = suspects.iter().any(|(_, _, had_queue)| *had_queue);
-        for (class, load, _) in suspects.iter().filter(|(_, _, had_queue)| *had_queue == has_any_queue) {
+        let has_any_queue = overloaded.iter().any(|(_, _, had_queue)| *had_queue);
+        for (class, load, _) in overloaded
+            .iter()
+            .filter(|(_, _, had_queue)| *had_queue == has_any_queue)
+        {
             self.limits[*class].cut(now_s, *load);
         }
     }
 
-    fn are_most_pages_late(&self) -> bool {
-        if self.votes.iter().filter(|vote| vote.late_beside.is_some()).count() < 2 {
+    fn are_most_flows_overdue(&self) -> bool {
+        if self.votes.iter().filter(|vote| vote.load_if_overdue.is_some()).count() < 2 {
             return false;
         }
         let mut counts: BTreeMap<&FlowKey, (f64, f64)> = BTreeMap::new();
         for vote in &self.votes {
-            let (late, all) = counts.entry(&vote.flow).or_default();
-            *late += f64::from(u8::from(vote.late_beside.is_some()));
+            let (overdue, all) = counts.entry(&vote.flow).or_default();
+            *overdue += f64::from(u8::from(vote.load_if_overdue.is_some()));
             *all += 1.0;
         }
-        2 * counts.values().filter(|(late, all)| *late >= LATE_SHARE * all).count() > counts.len()
+        2 * counts
+            .values()
+            .filter(|(overdue, all)| *overdue >= OVERDUE_SHARE * all)
+            .count()
+            > counts.len()
     }
 
     /// Returns the load of this class at which the delays began, and whether it had a queue, if it can be their cause.
-    fn find_harmful_load(&self, class: Class, late: &[Load]) -> Option<(Class, usize, bool)> {
-        let mut loads: Vec<(usize, bool)> = late
+    fn find_harmful_load(&self, class: Class, overdue: &[Load]) -> Option<(Class, usize, bool)> {
+        let mut loads: Vec<(usize, bool)> = overdue
             .iter()
             .map(|load| (load.running[class], load.has_queue[class]))
             .collect();

@@ -66,11 +66,12 @@ pub struct Flow {
     pub ends: FadingSum,
     /// Arrivals less starts.  It stays near 0 for clients that wait for one answer before they ask again.
     pub surplus: FadingSum,
-    /// When the latest request started that was answered in time, and when that answer came.
-    pub in_time: (f64, f64),
-    pub used_s: f64,
+    /// When the latest request started that was answered in time.
+    pub in_time_started_s: f64,
+    pub last_in_time_s: f64,
+    pub last_arrival_s: f64,
     /// When an answer last showed no sign of having waited inside the application.
-    pub prompt_s: f64,
+    pub last_prompt_s: f64,
     /// How long the last requests have held their slots, whatever the cause.
     held_s: f64,
     /// The age of the median running request, at the last tick.
@@ -98,7 +99,7 @@ impl Flow {
         let usual_s = self.usual_duration_s().unwrap_or_default();
         // The shortest requests end first, so those that still run count too.
         let lately_s = self.expected_duration_s();
-        let duration_s = if is_heaviest && (lately_s > 4.0 * usual_s || self.usual.is_new()) {
+        let duration_s = if is_heaviest && (lately_s > 4.0 * usual_s || self.usual.has_few_samples()) {
             lately_s
         } else {
             usual_s
@@ -120,7 +121,7 @@ impl Flow {
         self.usual.mean_s().map(|mean_s| mean_s + self.body_s)
     }
 
-    /// Returns how long a request will hold its slot.  In a steady flow, the median one is half through.
+    /// Returns how long a request will hold its slot: as long as the last ones, or as the running ones already have.
     pub fn expected_duration_s(&self) -> f64 {
         self.held_s.max(self.age_s)
     }
@@ -131,11 +132,11 @@ impl Flow {
     }
 
     /// Whether it always takes longer than a visitor would wait for a page, as a long poll or an export does.
-    pub fn is_long(&self) -> bool {
+    pub fn is_long_running(&self) -> bool {
         self.usual_duration_s() > Some(PATIENCE_S)
     }
 
-    pub fn is_new(&self) -> bool {
+    pub fn has_no_answer(&self) -> bool {
         self.usual.mean_s().is_none()
     }
 
@@ -156,14 +157,19 @@ impl Flow {
         self.running.len() as f64 * self.expected_duration_s()
     }
 
-    pub fn look_at_running(&mut self, now_s: f64) {
+    pub fn reset_age(&mut self) {
+        self.age_s = 0.0;
+        self.is_stuck = false;
+    }
+
+    pub fn update_age(&mut self, now_s: f64) {
         self.age_s = self
             .running
             .values()
             .nth(self.running.len() / 2)
             .map_or(0.0, |started_s| now_s - started_s);
         let overdue_s = SLOW_S.max(2.0 * self.usual_duration_s().unwrap_or_default());
-        self.is_stuck = self.age_s > overdue_s && now_s - self.in_time.1 > SLOW_S;
+        self.is_stuck = self.age_s > overdue_s && now_s - self.last_in_time_s > SLOW_S;
     }
 
     pub fn has_growing_queue(&self, now_s: f64) -> bool {
@@ -172,7 +178,7 @@ impl Flow {
 
     /// Returns the waiting request to start next.
     ///
-    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too late, and so would each
+    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too overdue, and so would each
     /// after it, whereas the newest still has a client who waits.  But a program that keeps a fixed number of requests
     /// open gets them in order, or some would never run.
     pub fn choose_next(&self, now_s: f64, senders: Senders) -> Option<Id> {
@@ -180,9 +186,9 @@ impl Flow {
         let (newest, _) = self.waiting.last_key_value()?;
         let waited_s = now_s - arrived_s;
         let is_growing = self.has_growing_queue(now_s);
-        let is_hopeless =
-            senders == Senders::Visitors && waited_s + self.usual.late_after_s().unwrap_or_default() > 0.8 * PATIENCE_S;
-        let prefers_newest = !self.is_long() && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
+        let is_hopeless = senders == Senders::Visitors
+            && waited_s + self.usual.overdue_after_s().unwrap_or_default() > 0.8 * PATIENCE_S;
+        let prefers_newest = !self.is_long_running() && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
         Some(if prefers_newest { *newest } else { *oldest })
     }
 }

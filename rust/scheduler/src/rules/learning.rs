@@ -4,11 +4,16 @@ use super::capacity::Load;
 use super::flow::{Flow, FlowKey};
 use super::limit::{ByClass, CLASSES, Class, FIRST_LIMIT};
 use super::tally::Share;
-use super::{HELD_PER_FREE, Id, PATIENCE_S, RAMP_PER_S, Request, Run, Scheduler};
+use super::{Id, PATIENCE_S, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Request, Run, Scheduler};
 
 /// Up to this limit the ramp goes on while hardly anybody else asks, as for the long polls of a quiet site.
 const QUIET_LIMIT: f64 = 80.0;
 const QUIET_PER_S: f64 = 2.0;
+/// In how many of a flow's durations the limit grows by its own size: while the flow's answers are prompt, while they
+/// are not, and while it has none.
+const PROMPT_DOUBLING: f64 = 2.5;
+const DELAYED_DOUBLING: f64 = 6.0;
+const UNPROVEN_DOUBLING: f64 = 4.0;
 
 impl Scheduler {
     /// The application has begun its response.
@@ -27,16 +32,16 @@ impl Scheduler {
         let took_s = now_s - run.started_s;
         let usual = &self.flows[&key].usual;
         let delay_s = took_s - usual.mean_s().unwrap_or(took_s);
-        let is_late = usual.late_after_s().map(|late_after_s| took_s > late_after_s);
+        let is_overdue = usual.overdue_after_s().map(|overdue_after_s| took_s > overdue_after_s);
         let is_prompt = usual.is_prompt(took_s);
         let may_vote = self.may_vote(now_s, &key);
         if is_prompt && may_vote {
             self.capacity.note_prompt_answer(now_s, run.load);
         }
-        if let Some(is_late) = is_late.filter(|_| may_vote && !run.has_voted_late) {
-            self.vote(now_s, &key, run, is_late);
+        if let Some(is_overdue) = is_overdue.filter(|_| may_vote && !run.has_voted_overdue) {
+            self.vote(now_s, &key, run, is_overdue);
         }
-        if is_late == Some(true) && (may_vote || run.has_voted_late) {
+        if is_overdue == Some(true) && (may_vote || run.has_voted_overdue) {
             let slow_flows = self
                 .active
                 .iter()
@@ -53,31 +58,30 @@ impl Scheduler {
             now_s,
             run.started_s,
             run.load,
-            is_late == Some(true),
-            may_vote || run.has_voted_late,
+            is_overdue == Some(true),
+            may_vote || run.has_voted_overdue,
         );
         let flow = self.flow_mut(&key);
         flow.usual.learn(now_s, took_s, trust);
         if is_prompt {
-            flow.prompt_s = now_s;
+            flow.last_prompt_s = now_s;
         }
-        if is_late != Some(true) {
-            flow.in_time = (flow.in_time.0.max(run.started_s), now_s);
+        if is_overdue != Some(true) {
+            flow.in_time_started_s = flow.in_time_started_s.max(run.started_s);
+            flow.last_in_time_s = now_s;
         }
     }
 
-    /// Returns the running requests that may be to blame if the next one is late.
+    /// Returns the running requests that may be to blame if the next one is overdue.
     ///
-    /// While requests are late, a quick page that is stuck is a victim, and does not add to the slow ones.
-    pub(super) fn count_suspects(&self, load: Load) -> ByClass<usize> {
+    /// While requests are overdue, a quick page that is stuck is a victim, and does not add to the slow ones.
+    pub(super) fn count_running_without_victims(&self, load: Load) -> ByClass<usize> {
         let mut running = load.running;
-        for flow in self
-            .active
-            .iter()
-            .map(|key| &self.flows[key])
-            .filter(|_| !self.capacity.may_grow())
-        {
-            if flow.class() == Class::Slow && flow.is_usually_quick() && !flow.is_new() {
+        if !self.capacity.is_congested() {
+            return running;
+        }
+        for flow in self.active.iter().map(|key| &self.flows[key]) {
+            if flow.class() == Class::Slow && flow.is_usually_quick() && !flow.has_no_answer() {
                 running[Class::Slow] -= flow.running.len();
             }
         }
@@ -86,23 +90,23 @@ impl Scheduler {
 
     fn may_vote(&self, now_s: f64, key: &FlowKey) -> bool {
         let is_alone = self.others_voted_s.is_none_or(|voted_s| now_s - voted_s > PATIENCE_S);
-        (is_alone || self.heaviest.as_ref() != Some(key)) && !self.flows[key].is_long()
+        (is_alone || self.heaviest.as_ref() != Some(key)) && !self.flows[key].is_long_running()
     }
 
-    fn vote(&mut self, now_s: f64, key: &FlowKey, run: Run, is_late: bool) {
+    fn vote(&mut self, now_s: f64, key: &FlowKey, run: Run, is_overdue: bool) {
         if self.heaviest.as_ref() != Some(key) {
             self.others_voted_s = Some(now_s);
         }
-        if is_late {
-            self.capacity.vote_late(now_s, key, run.started_s, run.load);
+        if is_overdue {
+            self.capacity.vote_overdue(now_s, key, run.started_s, run.load);
         } else {
             self.capacity.vote_in_time(now_s, key, run.started_s);
         }
     }
 
-    /// Lets overdue requests vote, and counts and refuses the delayed ones.  Returns whether a late voter still runs.
-    pub(super) fn look_at_requests(&mut self, now_s: f64, elapsed_s: f64) -> bool {
-        let mut is_overdue = false;
+    /// Lets overdue requests vote, and counts and refuses the delayed ones.  Returns whether such a voter still runs.
+    pub(super) fn check_open_requests(&mut self, now_s: f64, elapsed_s: f64) -> bool {
+        let mut has_overdue = false;
         for id in self.requests.keys().copied().collect::<Vec<Id>>() {
             let request = &self.requests[&id];
             let key = request.flow.clone();
@@ -111,7 +115,7 @@ impl Scheduler {
                 ..Share::default()
             };
             self.tally.current(now_s).add(&key.page, request.client, open);
-            let (run, is_expired) = (request.run, now_s >= request.refused_s);
+            let (run, is_expired) = (request.run, now_s >= request.deadline_s);
             if !request.is_late && self.measure_delay_s(now_s, request) > PATIENCE_S {
                 self.request_mut(id).is_late = true;
                 self.tally.current(now_s).late += 1;
@@ -122,14 +126,14 @@ impl Scheduler {
                 Some(run)
                     if run.answered_s.is_none()
                         && self.heaviest.as_ref() != Some(&key)
-                        && !self.flows[&key].is_long() =>
+                        && !self.flows[&key].is_long_running() =>
                 {
-                    let late_after_s = self.flows[&key].usual.late_after_s().unwrap_or(f64::INFINITY);
-                    let is_late = now_s - run.started_s > late_after_s;
-                    is_overdue |= is_late;
-                    if is_late && !run.has_voted_late {
+                    let overdue_after_s = self.flows[&key].usual.overdue_after_s().unwrap_or(f64::INFINITY);
+                    let is_overdue = now_s - run.started_s > overdue_after_s;
+                    has_overdue |= is_overdue;
+                    if is_overdue && !run.has_voted_overdue {
                         self.request_mut(id).run = Some(Run {
-                            has_voted_late: true,
+                            has_voted_overdue: true,
                             ..run
                         });
                         self.vote(now_s, &key, run, true);
@@ -138,16 +142,15 @@ impl Scheduler {
                 _ => {}
             }
         }
-        is_overdue
+        has_overdue
     }
 
     /// Raises each limit that is used up, at the pace of the flow that may grow fastest.
     pub(super) fn grow_limits(&mut self, now_s: f64, elapsed_s: f64, load: Load) {
-        for class in CLASSES
-            .into_iter()
-            .filter(|_| self.capacity.may_grow())
-            .collect::<Vec<Class>>()
-        {
+        if self.capacity.is_congested() {
+            return;
+        }
+        for class in CLASSES {
             let limit = &self.capacity.limits[class];
             let running = load.running[class];
             let flows = self.active.iter().map(|key| &self.flows[key]);
@@ -155,9 +158,9 @@ impl Scheduler {
             let pace = waiting
                 .map(|flow| self.choose_pace(now_s, flow, running))
                 .max_by(f64::total_cmp);
-            if let Some(slots_per_s) =
-                pace.filter(|_| (running + 1) * (HELD_PER_FREE + 1) > limit.get() * HELD_PER_FREE)
-            {
+            // One more request would exceed one flow's share of the limit.
+            let is_nearly_full = (running + 1) * (RUNNING_PER_FREE_SLOT + 1) > limit.get() * RUNNING_PER_FREE_SLOT;
+            if let Some(slots_per_s) = pace.filter(|_| is_nearly_full) {
                 self.capacity.limits[class].grow(now_s, running, slots_per_s * elapsed_s);
             }
         }
@@ -165,33 +168,34 @@ impl Scheduler {
 
     /// Returns by how many slots a second the limit grows for this flow.
     ///
-    /// The pace follows the time that a request takes.  The starts are then spread over that time, and so are the ends.
-    /// So if the threads run out, the next one is free soon.
+    /// The slower its requests, the slower the growth.  That spreads their starts and so their ends.  If the limit then
+    /// overshoots the threads, one is soon free.
     fn choose_pace(&self, now_s: f64, flow: &Flow, running: usize) -> f64 {
         let limit = &self.capacity.limits[flow.class()];
-        let size = limit.get() as f64;
+        let slots = limit.get() as f64;
         let is_unmeasured = !limit.is_measured(now_s);
-        if is_unmeasured && flow.class() == Class::Slow && running < limit.record() {
-            return size.max(RAMP_PER_S);
+        if is_unmeasured && flow.class() == Class::Slow && running < limit.safe_peak() {
+            return slots.max(RAMP_PER_S);
         }
         // A short queue can be served with little risk.  A flood could not be served anyway.
         let is_short = 2 * flow.waiting.len() <= 3 * flow.running.len();
-        let is_flooded = flow.has_growing_queue(now_s) && now_s - flow.used_s < 1.0;
+        let is_flooded = flow.has_growing_queue(now_s) && now_s - flow.last_arrival_s < 1.0;
         let boost = if is_short && !is_flooded { 3.0 } else { 1.0 };
         if !flow.is_unproven() {
             let duration_s = flow.expected_duration_s().max(0.1);
-            let caution = if now_s - flow.prompt_s < duration_s {
-                2.5 / boost
+            let durations_to_double = if now_s - flow.last_prompt_s < duration_s {
+                PROMPT_DOUBLING / boost
             } else {
-                6.0
+                DELAYED_DOUBLING
             };
-            return (size / (caution * duration_s)).min(boost * flow.ends.per_s(now_s));
+            return (slots / (durations_to_double * duration_s)).min(boost * flow.ends.per_s(now_s));
         }
         let is_quiet = self.arrivals.per_s(now_s) - flow.arrivals.per_s(now_s) < QUIET_PER_S;
+        let ramp_until = if is_quiet { QUIET_LIMIT } else { FIRST_LIMIT };
         match () {
-            () if is_unmeasured && size < if is_quiet { QUIET_LIMIT } else { FIRST_LIMIT } => RAMP_PER_S,
+            () if is_unmeasured && slots < ramp_until => RAMP_PER_S,
             () if is_flooded => 0.0,
-            () => boost * size / (4.0 * flow.expected_duration_s().max(2.0)),
+            () => boost * slots / (UNPROVEN_DOUBLING * flow.expected_duration_s().max(2.0)),
         }
     }
 }

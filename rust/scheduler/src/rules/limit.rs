@@ -1,7 +1,7 @@
 //! How many requests of one class may run at once.
 //!
-//! The limit grows while requests wait for it and nothing is late.  It is cut to a little less than the load at which
-//! requests became late.  A cut that does not shorten the delay is taken back.
+//! The limit grows while requests wait for it and nothing is overdue.  It is cut to a little less than the load at
+//! which requests became overdue.  A cut that does not shorten the delay is taken back.
 
 use std::ops::{Index, IndexMut};
 
@@ -35,15 +35,15 @@ impl<T> IndexMut<Class> for ByClass<T> {
 /// With this limit, one slow page gets 12 slots.  A pool of 15 connections, a common default, then has some left.
 pub const FIRST_LIMIT: f64 = 15.0;
 const HIGHEST_LIMIT: f64 = 10_000.0;
-const CUT: f64 = 0.9;
-/// Of the load at which requests became late.
+const CUT_FACTOR: f64 = 0.9;
+/// A load is low up to this share of the load at which the episode began.
 const LOW_LOAD: f64 = 0.6;
 /// What the load has shown is remembered for between one and two such periods.
 const MEMORY_S: f64 = 300.0;
 /// Cuts that follow each other within this time belong to one episode.
 const EPISODE_GAP_S: f64 = 3.0;
-/// After visitors were hurt, the next try at a higher load waits so many times their delay.
-const PAUSE_PER_HARM: f64 = 100.0;
+/// After visitors were delayed, the limit stays at the proven load for this many times their delay.
+const PAUSE_PER_DELAY: f64 = 100.0;
 const LONGEST_PAUSE_S: f64 = 300.0;
 /// A class that has had no queue for this long is not flooded.
 const CALM_S: f64 = 3.0;
@@ -52,21 +52,21 @@ const CALM_S: f64 = 3.0;
 #[derive(Default, Debug)]
 struct Peak {
     periods: [usize; 2],
-    turned_s: f64,
+    rotated_s: f64,
 }
 
 impl Peak {
     fn note(&mut self, now_s: f64, value: usize) {
-        if now_s - self.turned_s > MEMORY_S {
+        if now_s - self.rotated_s > MEMORY_S {
             self.periods = [
-                if now_s - self.turned_s > 2.0 * MEMORY_S {
+                if now_s - self.rotated_s > 2.0 * MEMORY_S {
                     0
                 } else {
                     self.periods[1]
                 },
                 0,
             ];
-            self.turned_s = now_s;
+            self.rotated_s = now_s;
         }
         self.periods[1] = self.periods[1].max(value);
     }
@@ -97,7 +97,7 @@ impl Mean {
 #[derive(Debug)]
 struct Episode {
     began_s: f64,
-    late_s: f64,
+    last_overdue_s: f64,
     limit_before: f64,
     first_load: usize,
     delay_at_first_load: Mean,
@@ -110,13 +110,13 @@ pub struct Limit {
     lowest: f64,
     /// The highest load.
     used: Peak,
-    /// The highest load beside which a request was answered in time.
+    /// The highest load at which a request was answered promptly.
     proven: Peak,
     /// The same since the last cut.  The limit returns to it quickly.
-    record: usize,
+    safe_peak: usize,
     episode: Option<Episode>,
-    cut_s: f64,
-    queued_s: f64,
+    last_cut_s: f64,
+    last_queued_s: f64,
     /// Until then, the load may not rise above what is proven.
     paused_until_s: f64,
 }
@@ -128,10 +128,10 @@ impl Limit {
             lowest: if class == Class::Quick { 4.0 } else { 1.0 },
             used: Peak::default(),
             proven: Peak::default(),
-            record: 0,
+            safe_peak: 0,
             episode: None,
-            cut_s: f64::NEG_INFINITY,
-            queued_s: f64::NEG_INFINITY,
+            last_cut_s: f64::NEG_INFINITY,
+            last_queued_s: f64::NEG_INFINITY,
             paused_until_s: f64::NEG_INFINITY,
         }
     }
@@ -142,7 +142,7 @@ impl Limit {
 
     /// Whether the application has lately been seen to reach its capacity.
     pub fn is_measured(&self, now_s: f64) -> bool {
-        now_s - self.cut_s < MEMORY_S
+        now_s - self.last_cut_s < MEMORY_S
     }
 
     /// Whether this load can be the cause of a delay.  `had_queue`: more requests wanted to run.
@@ -150,29 +150,29 @@ impl Limit {
         load as f64 > self.lowest && (had_queue || load > self.proven.get())
     }
 
-    /// Whether this load is well below the one at which requests have lately become late.
+    /// Whether this load is well below the one at which requests have lately become overdue.
     pub fn is_light(&self, now_s: f64, load: usize) -> bool {
         self.episode
             .as_ref()
             .is_some_and(|episode| self.is_measured(now_s) && load as f64 <= LOW_LOAD * episode.first_load as f64)
     }
 
-    pub fn record(&self) -> usize {
-        self.record
+    pub fn safe_peak(&self) -> usize {
+        self.safe_peak
     }
 
     /// Takes over what an earlier scheduler has seen.
-    pub fn recall(&mut self, record: usize) {
-        self.record = record;
+    pub fn restore_safe_peak(&mut self, safe_peak: usize) {
+        self.safe_peak = safe_peak;
     }
 
     pub fn has_had_queue(&self, now_s: f64) -> bool {
-        now_s - self.queued_s <= CALM_S
+        now_s - self.last_queued_s <= CALM_S
     }
 
     pub fn note_harmless(&mut self, now_s: f64, load: usize) {
         self.proven.note(now_s, load);
-        self.record = self.record.max(load);
+        self.safe_peak = self.safe_peak.max(load);
     }
 
     /// Follows the load at each tick.  Room that nobody uses is given up, so that a flood can't take it at once.
@@ -180,7 +180,7 @@ impl Limit {
         self.used.note(now_s, load);
         self.requests = self.requests.min(FIRST_LIMIT.max(2.0 * self.used.get() as f64));
         if has_queue {
-            self.queued_s = now_s;
+            self.last_queued_s = now_s;
         } else if !self.has_had_queue(now_s) {
             self.paused_until_s = f64::NEG_INFINITY;
         }
@@ -192,16 +192,17 @@ impl Limit {
         }
     }
 
-    /// Requests were late beside this load.
+    /// Requests were overdue beside this load.
     pub fn cut(&mut self, now_s: f64, load: usize) {
         match &mut self.episode {
-            Some(episode) if now_s - episode.late_s < EPISODE_GAP_S => episode.late_s = now_s,
+            Some(episode) if now_s - episode.last_overdue_s < EPISODE_GAP_S => episode.last_overdue_s = now_s,
             _ => {
-                let proven = (self.proven.get() as f64 * CUT).ceil() as usize;
-                self.proven.periods = [0, proven.min(load - 1).max((proven as f64 * CUT) as usize)];
+                // The proven load falls by a tenth, or to just below this load, but at most by a fifth.
+                let proven = (self.proven.get() as f64 * CUT_FACTOR).ceil() as usize;
+                self.proven.periods = [0, proven.min(load - 1).max((proven as f64 * CUT_FACTOR) as usize)];
                 self.episode = Some(Episode {
                     began_s: now_s,
-                    late_s: now_s,
+                    last_overdue_s: now_s,
                     limit_before: self.requests,
                     first_load: load,
                     delay_at_first_load: Mean::default(),
@@ -209,9 +210,9 @@ impl Limit {
                 });
             }
         }
-        self.requests = self.requests.min((CUT * load as f64).floor().max(self.lowest));
-        self.cut_s = now_s;
-        self.record = self.record.min(self.get());
+        self.requests = self.requests.min((CUT_FACTOR * load as f64).floor().max(self.lowest));
+        self.last_cut_s = now_s;
+        self.safe_peak = self.safe_peak.min(self.get());
     }
 
     /// A visitor was hurt, who would not have been at `safe_load`.
@@ -219,22 +220,22 @@ impl Limit {
         if self
             .episode
             .as_ref()
-            .is_some_and(|episode| started_s < episode.late_s + EPISODE_GAP_S)
+            .is_some_and(|episode| started_s < episode.last_overdue_s + EPISODE_GAP_S)
         {
             self.requests = self.requests.min((safe_load as f64).max(self.lowest));
             self.proven.periods = self.proven.periods.map(|proven| proven.min(safe_load));
             self.paused_until_s = self
                 .paused_until_s
-                .max(now_s + LONGEST_PAUSE_S.min(PAUSE_PER_HARM * delay_s));
+                .max(now_s + LONGEST_PAUSE_S.min(PAUSE_PER_DELAY * delay_s));
         }
     }
 
-    /// Takes the delay of a late answer.  Returns true if the cuts have proved useless, and are taken back.
+    /// Takes the delay of an overdue answer.  Returns true if the cuts have proved useless, and are taken back.
     pub fn note_delay(&mut self, started_s: f64, load: usize, delay_s: f64) -> bool {
         let Some(episode) = self
             .episode
             .as_mut()
-            .filter(|episode| started_s < episode.late_s + EPISODE_GAP_S)
+            .filter(|episode| started_s < episode.last_overdue_s + EPISODE_GAP_S)
         else {
             return false;
         };
@@ -245,11 +246,12 @@ impl Limit {
             episode.delay_at_low_load.add(delay_s);
         }
         let both_means = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));
-        let is_useless = both_means.is_some_and(|(first_s, now_s)| now_s >= 0.8 * first_s);
+        let is_useless =
+            both_means.is_some_and(|(first_delay_s, low_load_delay_s)| low_load_delay_s >= 0.8 * first_delay_s);
         if is_useless {
             self.requests = episode.limit_before;
             self.episode = None;
-            self.cut_s = f64::NEG_INFINITY;
+            self.last_cut_s = f64::NEG_INFINITY;
             self.paused_until_s = f64::NEG_INFINITY;
         }
         is_useless

@@ -62,7 +62,7 @@ pub struct Slice {
     pub refused: u64,
     pub abandoned: u64,
     pub queued_s: f64,
-    pub answers_beside_queue: u64,
+    pub answers_while_queued: u64,
     all: Share,
     pages: HashMap<Rc<str>, Share>,
     clients: HashMap<IpAddr, Share>,
@@ -111,7 +111,7 @@ impl Tally {
         let sum = |count: fn(&Slice) -> u64| recent.iter().map(|slice| count(slice)).sum();
         let open_s: f64 = recent.iter().map(|slice| slice.all.open_s).sum();
         let queued_s = recent.iter().fold(0.0, |sum_s, slice| sum_s + slice.queued_s);
-        let answers: u64 = sum(|slice| slice.answers_beside_queue);
+        let answers: u64 = sum(|slice| slice.answers_while_queued);
         Report {
             window_s: now_s.min(WINDOW_S),
             requests: sum(|slice| slice.all.requests),

@@ -1,6 +1,6 @@
 //! How long a page takes when the application is not overloaded.
 
-/// The least delay that counts as late.  A busy computer causes smaller ones.
+/// The least delay that counts as overdue.  A busy computer causes smaller ones.
 const LEAST_DELAY_S: f64 = 0.15;
 /// With fewer answers, the estimate is a guess.
 const FIRST_SAMPLES: u32 = 8;
@@ -12,9 +12,9 @@ const FAST_GAIN: f64 = 0.125;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trust {
     /// The load may be the cause.
-    None,
+    Untrusted,
     /// Nothing points to the load.
-    Some,
+    Partial,
     /// The load is known not to be the cause.
     Full,
 }
@@ -26,11 +26,11 @@ pub struct UsualTime {
     deviation_s: f64,
     samples: u32,
     sampled_s: f64,
-    was_late: bool,
+    was_overdue: bool,
 }
 
 impl UsualTime {
-    pub fn is_new(&self) -> bool {
+    pub fn has_few_samples(&self) -> bool {
         self.samples < FIRST_SAMPLES
     }
 
@@ -43,30 +43,32 @@ impl UsualTime {
         self.samples == 0 || took_s <= self.mean_s + self.deviation_s / 2.0 + LEAST_DELAY_S / 3.0
     }
 
-    /// Returns after how long an answer is late.
-    pub fn late_after_s(&self) -> Option<f64> {
+    /// Returns after how long an answer is overdue.
+    pub fn overdue_after_s(&self) -> Option<f64> {
         self.mean_s()
             .map(|mean_s| mean_s + 2.0 * self.deviation_s + LEAST_DELAY_S.max(mean_s / 4.0))
     }
 
     pub fn learn(&mut self, now_s: f64, took_s: f64, trust: Trust) {
         let elapsed_s = now_s - std::mem::replace(&mut self.sampled_s, now_s);
-        let Some(late_after_s) = self.late_after_s() else {
+        let Some(overdue_after_s) = self.overdue_after_s() else {
             self.mean_s = took_s;
             self.samples = 1;
             return;
         };
-        let was_late = std::mem::replace(&mut self.was_late, took_s > late_after_s);
+        let is_overdue = took_s > overdue_after_s;
+        let was_overdue = std::mem::replace(&mut self.was_overdue, is_overdue);
         let gain = match trust {
-            Trust::None if self.is_new() && !self.was_late => 0.0,
-            Trust::None => return,
+            // A new estimate takes an answer that is in time, with the least gain.
+            Trust::Untrusted if self.has_few_samples() && !is_overdue => 0.0,
+            Trust::Untrusted => return,
             // A single slow answer may be chance.
-            Trust::Full if was_late => FAST_GAIN,
-            Trust::Full | Trust::Some => (elapsed_s / MEMORY_S).min(FAST_GAIN),
+            Trust::Full if was_overdue => FAST_GAIN,
+            Trust::Full | Trust::Partial => (elapsed_s / MEMORY_S).min(FAST_GAIN),
         };
         let gain = gain.max(1.0 / f64::from(self.samples + 1));
         // One stall must not spoil the estimate.
-        let error_s = took_s.min(2.0 * late_after_s) - self.mean_s;
+        let error_s = took_s.min(2.0 * overdue_after_s) - self.mean_s;
         self.mean_s += gain * error_s;
         self.deviation_s += gain * (error_s.abs() - self.deviation_s);
         self.samples = self.samples.saturating_add(1);

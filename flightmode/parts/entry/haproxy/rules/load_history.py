@@ -13,7 +13,7 @@ _SAMPLES: Final = 24 * 60
 _LEAST_REQUESTS: Final = 10
 """An idle minute says nothing about the site's customers."""
 _USUAL_SHARE: Final = 0.1
-"""An office leads only in its working hours."""
+"""A name is usual if it was the heaviest in this share of the calm minutes.  An office is busy only by day."""
 
 
 class LoadHistory:

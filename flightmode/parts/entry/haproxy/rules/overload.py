@@ -1,6 +1,7 @@
 """Judges a scheduler's report: are customers hurt, and what is the cause?  Pure.
 
-The requests of a *flood* are no customers'.  A flood comes from one client or asks for one page.  But one address may
+A *flood* is traffic that does not come from customers.  A flood comes from one client or asks for one page.  But one
+address may
 be an office or a CDN, and one page may be the main page or the checkout.  So it takes more evidence than a large share.
 """
 
@@ -15,11 +16,11 @@ _QUEUED_S: Final = 20.0
 """A shorter queue may be a burst, a deploy, or the wait for a failover."""
 _LASTING_S: Final = 90.0
 """One such event stays in the reports for a minute after its end."""
-_ENOUGH: Final = 10
+_LEAST_HURT: Final = 10
 """Fewer requests in a minute may be one visitor's."""
-_SOME: Final = 0.1
-_MANY: Final = 0.25
-_MOST: Final = 0.5
+_LASTING_HURT_SHARE: Final = 0.1
+_LARGE_SHARE: Final = 0.25
+_HEAVY_HURT_SHARE: Final = 0.5
 """For a single page or client.  The time of one page may vary so much that many of its requests are always late."""
 _CAUSE_PERCENT: Final = 67
 _HURT_PER_SERVED: Final = 10
@@ -52,7 +53,7 @@ class _Group:
     hurt: int
 
     def has_hurt_share(self, share: float) -> bool:
-        return self.hurt >= max(_ENOUGH, share * self.requests)
+        return self.hurt >= max(_LEAST_HURT, share * self.requests)
 
 
 def judge_overload(report: SchedulerReport) -> Overload | None:
@@ -78,7 +79,7 @@ def is_strained(report: SchedulerReport) -> bool:
 
 def is_calm(report: SchedulerReport) -> bool:
     """Whether at most a few requests were hurt, as on an ordinary day."""
-    if any(group.has_hurt_share(_SOME) for group in _list_groups(report)):
+    if any(group.has_hurt_share(_LASTING_HURT_SHARE) for group in _list_groups(report)):
         return False
     return not any(_is_mostly_hurt(heavy) for _, heavy in _list_suspects(report))
 
@@ -91,7 +92,7 @@ def _list_suspects(report: SchedulerReport) -> Iterator[tuple[Cause, HeavyTraffi
 
 
 def _list_groups(report: SchedulerReport) -> Iterator[_Group]:
-    """Yield all requests, and those beside each suspect, whose number could hide them."""
+    """Yield all requests, and then all but each suspect's, because a large flood would dilute the others' share."""
     yield _Group(report.requests, report.hurt)
     yield from (_count_others(report, heavy) for _, heavy in _list_suspects(report))
 
@@ -101,7 +102,7 @@ def _count_others(report: SchedulerReport, heavy: HeavyTraffic) -> _Group:
 
 
 def _is_mostly_hurt(heavy: HeavyTraffic) -> bool:
-    return _Group(heavy.requests, heavy.hurt).has_hurt_share(_MOST)
+    return _Group(heavy.requests, heavy.hurt).has_hurt_share(_HEAVY_HURT_SHARE)
 
 
 def _is_going_on(report: SchedulerReport) -> bool:
@@ -110,20 +111,20 @@ def _is_going_on(report: SchedulerReport) -> bool:
 
 
 def _suffers(report: SchedulerReport, group: _Group) -> bool:
-    share = _SOME if report.strained_s >= _LASTING_S else _MANY
+    share = _LASTING_HURT_SHARE if report.strained_s >= _LASTING_S else _LARGE_SHARE
     return _is_going_on(report) and group.has_hurt_share(share)
 
 
 def _is_flood(cause: Cause, heavy: HeavyTraffic, others: _Group) -> bool:
-    is_new = heavy.is_usual is False
+    is_unusual = heavy.is_usual is False
     has_others_served = (others.requests - others.hurt) * _HURT_PER_SERVED >= heavy.hurt
     if cause is Cause.CLIENT:
-        return is_new or has_others_served
+        return is_unusual or has_others_served
     # A request that may write is somebody's order or login.
     method, _, target = heavy.name.partition(" ")
-    return is_new and has_others_served and method in ("GET", "HEAD") and target.partition("?")[0] != "/"
+    return is_unusual and has_others_served and method in ("GET", "HEAD") and target.partition("?")[0] != "/"
 
 
 def _is_main_page(report: SchedulerReport, page: HeavyTraffic) -> bool:
     """Whether it is the busiest page on any day.  The scheduler makes that one wait first, also under plain growth."""
-    return bool(page.is_usual) and page.requests >= _MANY * report.requests
+    return bool(page.is_usual) and page.requests >= _LARGE_SHARE * report.requests

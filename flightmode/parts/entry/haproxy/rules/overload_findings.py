@@ -25,7 +25,7 @@ _CAUSES: Final = {
     Cause.PAGE: "One page is the cause",
     Cause.GROWTH: "The cause is growth of the usual traffic: add workers, or more or larger machines",
 }
-_OF_A_SLOW_SITE: Final = frozenset(
+_SLOW_SITE_CODES: Final = frozenset(
     kind.code
     for kind in (
         entry_lacks.AppDown,
@@ -64,7 +64,7 @@ def _describe_harm(report: SchedulerReport) -> str:
 
 
 def _describe_cause(facts: HealthFacts, report: SchedulerReport, cause: Cause) -> str:
-    """A stall hurts all pages and clients alike, as growth does.  But no further machine would help."""
+    """Return the sentence on the cause.  A stall looks like growth, but more machines would not help."""
     if cause is not Cause.GROWTH:
         return _CAUSES[cause]
     if facts.evidence.causes.found or any(finding.hurts for finding in check_proxy_reports(facts.evidence)):
@@ -76,14 +76,14 @@ def _describe_cause(facts: HealthFacts, report: SchedulerReport, cause: Cause) -
 
 def _describe_capacity(report: SchedulerReport) -> str:
     rate = f"{report.answers_per_s:.{0 if report.answers_per_s >= 10 else 1}f}"
-    return f"{format_count(report.limit, 'request')} at once, and {rate} a second"
+    return f"{format_count(report.limit, 'request')} at once, and {rate} responses a second"
 
 
 def add_heavy_traffic(facts: HealthFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
     """Yield the findings.  Those that overload may explain also say who holds the application's time."""
     entry = site_facts_of(facts.evidence)
     for finding in findings:
-        heavy = _describe_heavy_traffic(entry, finding) if entry and finding.code in _OF_A_SLOW_SITE else ""
+        heavy = _describe_heavy_traffic(entry, finding) if entry and finding.code in _SLOW_SITE_CODES else ""
         what = f"{finding.what.removesuffix('.')}. {heavy}"
         yield replace(finding, what=what, heavy_traffic=heavy) if heavy else finding
 
@@ -103,7 +103,7 @@ def _describe_shares(machine: str, report: SchedulerReport) -> str:
         for kind, heavy in (("the client", report.client), ("the page", report.page))
         if heavy is not None and heavy.percent >= _HEAVY_PERCENT and heavy.requests >= _LEAST_REQUESTS
     )
-    return f"Of the last minute's waiting time on {machine}, {shares}" if shares and report.hurt else ""
+    return f"Of the last minute's total request time on {machine}, {shares}" if shares and report.hurt else ""
 
 
 def _list_absorbing_reports(entry: SiteFacts) -> list[tuple[str, SchedulerReport]]:

@@ -22,14 +22,15 @@ SERVER: Final = "scheduler"
 CHECK: Final = f"scheduler-check/{SERVER}"
 _WAIT_SHARE: Final = 0.9
 """Of `entry.timeout_s`.  The scheduler refuses a waiting request before HAProxy would give up on it with 504."""
-_ODD_TARGET: Final = r"[^!#-;=?-_a-~]"
+_UNSUPPORTED_IN_URL: Final = r"[^!#-;=?-_a-~]"
 """The scheduler's HTTP library refuses some of these characters, although the application may accept them."""
 
 
 def render_own_machine_choice(own: str, patient: str, others: Sequence[str]) -> str:
     """Render the rules that set `txn.elsewhere` unless the backend would choose this machine's application.
 
-    These are the servers of the quick check, of the patient check, and of the other machines.
+    `own` is that application with the short health check, and `patient` with the long one.  `others` are on the other
+    machines.
     """
     elsewhere = "http-request set-var(txn.elsewhere) bool(1) if"
     is_down = f"!{{ srv_is_up({own}) }}"
@@ -43,7 +44,7 @@ def render_own_machine_choice(own: str, patient: str, others: Sequence[str]) -> 
 def render_can_schedule(site: EntrySite) -> str:
     """Render the condition that the scheduler runs, and can take this request."""
     health = f"{{ pathq -m str -- {quote_word(site.health_path)} }}" if site.has_health_page else "FALSE"
-    return f"{{ srv_is_up({CHECK}) }} !{health} !{{ pathq -m reg {quote_word(_ODD_TARGET)} }}"
+    return f"{{ srv_is_up({CHECK}) }} !{health} !{{ pathq -m reg {quote_word(_UNSUPPORTED_IN_URL)} }}"
 
 
 def _format_route(site: EntrySite, backend: str, app: str) -> str:
@@ -53,7 +54,8 @@ def _format_route(site: EntrySite, backend: str, app: str) -> str:
 def render_direct_route(settings: EntrySettings, returns_to: str, app: str) -> str:
     """Render the rules and the server of a backend whose requests have no body, and may be repeated.
 
-    So it can reuse connections.  HAProxy 2.6 can't count its own 504 by page, so the scheduler sends that.
+    That backend skips the router, and may reuse connections to the scheduler.  The scheduler enforces the timeout,
+    because HAProxy 2.6 can't count its own 504 by page.
     """
     route = f"{_format_route(settings.site, returns_to, app)} {round(settings.site.timeout_s * 1000)}"
     return f"""http-request set-header {HEADER} {quote_word(route)}
