@@ -165,4 +165,6 @@ def _list_cluster_cases(server: Server) -> Iterator[Case]:
     yield replace(crowd, kind=Kind.FAILOVER_IN_CROWD)
     patient = replace(usual, patience_s=_PATIENCE_IN_FAILOVER_S)
     yield Case("failovers", Kind.FAILOVERS, server, patient)
-    yield Case("deploys", Kind.DEPLOYS, server, patient, machines=2)
+    if server is THREADS:
+        # A drained machine has no requests, so its server makes no difference.
+        yield Case("deploys", Kind.DEPLOYS, server, patient, machines=2)
