@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class HeavyTraffic:
-    """The page or the client with the largest share of the time for which requests have waited and run."""
+    """The page or the client with the largest share of the time for which requests have run."""
 
     name: str
     """Like `GET /orders/*?page`, or an address, or an IPv6 /64."""
@@ -13,6 +13,8 @@ class HeavyTraffic:
     percent: int = 0
     """That share, however small it is."""
     hurt: int = 0
+    has_slowed_down: bool = False
+    """Whether it is a page that used to be quick."""
     is_usual: bool | None = None
     """Whether it often leads in calm minutes too.  None: the controller has seen no such minute."""
 

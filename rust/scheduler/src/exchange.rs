@@ -1,9 +1,9 @@
-//! Passes one request to the application when its turn has come, and the response back, both unchanged.
+//! Passes one request to the application when its turn has come, and the response back.
 //!
 //! If the application accepts the request and then fails, the connection to HAProxy is closed without a response.
 //! HAProxy then does what it does without the scheduler: it repeats a GET, and answers anything else with 502.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, copy_bidirectional, sink};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -30,6 +30,7 @@ pub const MOST_HEADERS: usize = 128;
 pub const LARGEST_HEAD_BYTES: usize = 128 * 1024;
 /// HAProxy has a body of this size complete before it sends the request.
 const SMALL_BODY_BYTES: u64 = 32 * 1024;
+const RECEIVE_BUFFER_BYTES: u32 = 128 * 1024;
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 pub type Body = Either<Incoming, Full<Bytes>>;
@@ -90,20 +91,18 @@ impl Exchange {
             }
             verdict = verdict => verdict,
         };
-        if verdict != Ok(Verdict::Start) {
-            return drop(reply.send(build_unanswered(StatusCode::SERVICE_UNAVAILABLE, "refused")));
+        match verdict {
+            Ok(Verdict::Start) => {}
+            Ok(Verdict::TimeOut) => return drop(timeout(self.route.longest_wait * 2, reply.closed()).await),
+            _ => return drop(reply.send(build_unanswered(StatusCode::SERVICE_UNAVAILABLE, "refused"))),
         }
         let forwarder = Forwarder {
             upgrade,
             longest_wait: self.route.longest_wait,
             must_run,
         };
-        if let Ok(Ok(app)) = timeout(CONNECT_WITHIN, TcpStream::connect(self.route.app.as_str())).await {
-            // Without it, a small write can wait 40 ms for an acknowledgement.
-            if app.set_nodelay(true).is_ok() {
-                forwarder.run(app, request, reply, Some(ticket)).await;
-            }
-            return;
+        if let Ok(Ok(app)) = timeout(CONNECT_WITHIN, connect(&self.route.app)).await {
+            return forwarder.run(app, request, reply, Some(ticket)).await;
         }
         // The application accepts no connection.  The request has not run, so HAProxy may try another machine.
         drop(ticket);
@@ -127,6 +126,23 @@ impl Exchange {
             most_running: self.route.most_running,
         }
     }
+}
+
+async fn connect(address: &str) -> std::io::Result<TcpStream> {
+    let address: SocketAddr = address.parse().map_err(std::io::Error::other)?;
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
+    // Otherwise each stalled download can fill megabytes.
+    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    let stream = socket.connect(address).await?;
+    // Without it, a small write can wait 40 ms for an acknowledgement.
+    stream.set_nodelay(true)?;
+    // A closed connection must not stay in TIME_WAIT, or those would fill the firewall's table of connections.
+    stream.set_zero_linger()?;
+    Ok(stream)
 }
 
 /// Reads the small body of a request that may change something.  That request must run even if its client leaves, as
@@ -171,6 +187,7 @@ impl Forwarder {
         builder.max_headers(MOST_HEADERS).max_buf_size(LARGEST_HEAD_BYTES);
         builder
             .allow_spaces_after_header_name_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true);
         let Ok((mut sender, mut connection)) = builder.handshake(TokioIo::new(Discarding(stream))).await else {
             return;
@@ -218,7 +235,7 @@ impl Forwarder {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let Some(ticket) = ticket else { return };
-        let usual_end = sleep(ticket.note_disconnect().min(Duration::from_secs(5)));
+        let usual_end = sleep(ticket.note_disconnect());
         let mut stream = connection.into_parts().io.into_inner();
         if stream.shutdown().await.is_ok() {
             match timeout(

@@ -48,6 +48,8 @@ const PATIENCE_S: f64 = 2.0;
 const RUNNING_PER_FREE_SLOT: usize = 4;
 /// Slots a second for flows of unknown duration.  Overdue answers stop that growth soon after the threads run out.
 const RAMP_PER_S: f64 = 10.0;
+/// The longest time for which a request is assumed to run on after its client has left.
+const LONGEST_REST_S: f64 = 5.0;
 const MOST_REMEMBERED: usize = 4096;
 const SWEEP_EVERY_S: f64 = 60.0;
 
@@ -67,6 +69,9 @@ pub enum Verdict {
     Start,
     /// It has not run, and is forgotten.
     Refuse,
+    /// The same, but its page hangs.  It is to get 504 as it would without the scheduler, so that it counts against a
+    /// new release.
+    TimeOut,
 }
 
 #[derive(Clone, Copy)]
@@ -101,9 +106,12 @@ pub struct Scheduler {
     tally: Tally,
     verdicts: Vec<(Id, Verdict)>,
     arrivals: FadingSum,
+    /// The answers within `PATIENCE_S`.
+    timely_answers: FadingSum<30>,
     /// It may only be slow itself, so it votes only while it is alone.
     heaviest: Option<FlowKey>,
     others_voted_s: Option<f64>,
+    quick_voted_s: Option<f64>,
     last_id: Id,
     waiting: usize,
     most_running: usize,
@@ -155,6 +163,7 @@ impl Scheduler {
         flow.arrivals.add(now_s, 1.0);
         flow.surplus.add(now_s, 1.0);
         flow.last_arrival_s = now_s;
+        let usual_s = flow.usual.mean_s().unwrap_or_default();
         self.waiting += 1;
         self.arrivals.add(now_s, 1.0);
         *self.open_by_client.entry(client).or_default() += 1;
@@ -167,7 +176,8 @@ impl Scheduler {
             },
         );
         self.active.insert(key.clone());
-        let deadline_s = now_s + arrival.longest_wait_s;
+        // It must not start when it can't finish before HAProxy gives up.
+        let deadline_s = now_s + (arrival.longest_wait_s - usual_s).max(arrival.longest_wait_s / 10.0);
         let request = Request {
             flow: key,
             client,
@@ -186,7 +196,7 @@ impl Scheduler {
                 .map(|key| &self.flows[key].waiting)
                 .max_by_key(|waiting| waiting.len());
             if let Some((oldest, _)) = longest.and_then(BTreeMap::first_key_value) {
-                self.refuse(now_s, *oldest);
+                self.refuse(now_s, *oldest, Verdict::Refuse);
             }
         }
         id
@@ -213,7 +223,11 @@ impl Scheduler {
         else {
             return 0.0;
         };
-        (run.started_s + self.flows[flow].usual.mean_s().unwrap_or_default() - now_s).max(0.0)
+        let flow = &self.flows[flow];
+        let usual_s = flow.usual.mean_s().filter(|_| !flow.is_unproven());
+        usual_s.map_or(LONGEST_REST_S, |usual_s| {
+            (run.started_s + usual_s - now_s).clamp(0.0, LONGEST_REST_S)
+        })
     }
 
     /// The request is over, however it has ended.
@@ -252,7 +266,10 @@ impl Scheduler {
         self.heaviest = weights
             .max_by(|left, right| left.1.total_cmp(&right.1))
             .map(|(key, _)| key.clone());
+        self.set_suspects_apart();
         let has_overdue = self.check_open_requests(now_s, elapsed_s);
+        let is_quiet = self.is_quiet(now_s);
+        self.capacity.limits[Class::Slow].note_quiet(is_quiet);
         self.capacity.count_votes(now_s, has_overdue);
         let load = self.measure_load();
         for class in CLASSES {
@@ -279,11 +296,19 @@ impl Scheduler {
         if self.most_running > 0 {
             limit = limit.min(self.most_running);
         }
+        let mut report = self.tally.report(now_s);
+        if let Some(page) = &mut report.page {
+            let key = FlowKey {
+                page: page.name.as_str().into(),
+                senders: Senders::Visitors,
+            };
+            page.has_slowed_down = self.flows.get(&key).is_some_and(Flow::has_slowed_down);
+        }
         Report {
             limit,
             running: self.requests.len() - self.waiting,
             waiting: self.waiting,
-            ..self.tally.report(now_s)
+            ..report
         }
     }
 
@@ -318,11 +343,11 @@ impl Scheduler {
         }
     }
 
-    fn refuse(&mut self, now_s: f64, id: Id) {
+    fn refuse(&mut self, now_s: f64, id: Id, verdict: Verdict) {
         self.tally.current(now_s).refused += 1;
         self.count_as_hurt(now_s, id);
         self.forget(id);
-        self.verdicts.push((id, Verdict::Refuse));
+        self.verdicts.push((id, verdict));
     }
 
     fn forget(&mut self, id: Id) -> Option<Request> {

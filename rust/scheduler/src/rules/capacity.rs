@@ -26,6 +26,14 @@ pub struct Load {
     pub has_queue: ByClass<bool>,
     /// How many slow requests had ended by then.
     pub slow_ends: usize,
+    /// The usual times of all running requests together.  No wait for them can be longer.
+    pub work_s: f64,
+}
+
+impl Load {
+    pub fn total(&self) -> usize {
+        self.running.0.iter().sum()
+    }
 }
 
 #[derive(Debug)]
@@ -49,8 +57,8 @@ pub struct Capacity {
     last_answer_s: f64,
     /// When the application last answered again after a silence.
     resumed_s: f64,
-    /// When a cut was last taken back.
-    cut_reverted_s: f64,
+    /// Until then, delays are known not to come from the load.
+    blameless_until_s: f64,
 }
 
 impl Default for Capacity {
@@ -64,7 +72,7 @@ impl Default for Capacity {
             slow_ends: 0,
             last_answer_s: f64::NEG_INFINITY,
             resumed_s: f64::NEG_INFINITY,
-            cut_reverted_s: f64::NEG_INFINITY,
+            blameless_until_s: f64::NEG_INFINITY,
         }
     }
 }
@@ -79,6 +87,13 @@ impl Capacity {
         if is_overdue && silent_s > SILENCE_S && self.last_in_time_s > self.resumed_s {
             self.resumed_s = now_s;
         }
+        let took_s = now_s - started_s;
+        let are_all_overdue = is_overdue && started_s >= self.resumed_s && self.last_in_time_s < started_s;
+        if are_all_overdue && took_s > 2.0 * load.work_s + 1.0 {
+            // No queue can explain this, so something that all pages need has become slow.  Fewer slots would not help.
+            self.blameless_until_s = now_s + 2.0 * took_s;
+            self.limits.0.iter_mut().for_each(Limit::revert_cuts);
+        }
         let is_harmless = |class| !self.limits[class].may_cause_delay(load.running[class], load.has_queue[class]);
         let is_light = |class| !load.has_queue[class] || self.limits[class].is_light(now_s, load.running[class]);
         let are_others_in_time =
@@ -86,17 +101,25 @@ impl Capacity {
         let is_page_slower = is_overdue && (are_others_in_time || CLASSES.into_iter().all(is_harmless));
         match () {
             () if is_overdue && started_s < self.resumed_s => Trust::Untrusted,
-            () if is_page_slower || now_s - self.cut_reverted_s < VOTE_WINDOW_S => Trust::Full,
+            () if is_page_slower || self.is_blameless(now_s) => Trust::Full,
             () if CLASSES.into_iter().all(is_light) => Trust::Partial,
             () => Trust::Untrusted,
         }
+    }
+
+    pub fn is_blameless(&self, now_s: f64) -> bool {
+        now_s < self.blameless_until_s
     }
 
     pub fn is_congested(&self) -> bool {
         self.overdue_started_s.is_some()
     }
 
-    pub fn note_prompt_answer(&mut self, now_s: f64, load: Load) {
+    pub fn note_prompt_answer(&mut self, now_s: f64, mut load: Load, is_quick: bool) {
+        if is_quick {
+            // It may have waited for the thread of a slow request that has ended meanwhile.
+            load.running[Class::Slow] = load.running[Class::Slow].saturating_sub(self.slow_ends - load.slow_ends);
+        }
         for class in CLASSES {
             self.limits[class].note_harmless(now_s, load.running[class]);
         }
@@ -143,9 +166,14 @@ impl Capacity {
             );
         }
         // A cut of the quick requests can't help while the slow ones hold the threads.
-        let class = if may_be_slow_ones { Class::Slow } else { Class::Quick };
-        if self.limits[class].note_delay(started_s, load.running[class], delay_s) {
-            self.cut_reverted_s = now_s;
+        let is_slow_cut = slow.is_cut_to(now_s, slow_load) && load.running[Class::Quick] == 0;
+        let class = if may_be_slow_ones || is_slow_cut {
+            Class::Slow
+        } else {
+            Class::Quick
+        };
+        if self.limits[class].note_delay(started_s, load.total(), delay_s) {
+            self.blameless_until_s = self.blameless_until_s.max(now_s + VOTE_WINDOW_S);
         }
     }
 
@@ -162,7 +190,7 @@ impl Capacity {
         if self.votes.is_empty() && !has_overdue {
             self.overdue_started_s = None;
         }
-        if !self.are_most_flows_overdue() || now_s - self.cut_reverted_s < VOTE_WINDOW_S {
+        if !self.are_most_flows_overdue() || self.is_blameless(now_s) {
             return;
         }
         let overdue: Vec<Load> = self.votes.drain(..).filter_map(|vote| vote.load_if_overdue).collect();
@@ -172,11 +200,13 @@ impl Capacity {
             .collect();
         // A class with a queue takes all that it gets, so it is the likelier cause.
         let has_any_queue = overloaded.iter().any(|(_, _, had_queue)| *had_queue);
+        let mut totals: Vec<usize> = overdue.iter().map(Load::total).collect();
+        totals.sort_unstable();
         for (class, load, _) in overloaded
             .iter()
             .filter(|(_, _, had_queue)| *had_queue == has_any_queue)
         {
-            self.limits[*class].cut(now_s, *load);
+            self.limits[*class].cut(now_s, *load, totals[totals.len() / 4]);
         }
     }
 

@@ -12,12 +12,21 @@ use super::{Id, PATIENCE_S};
 const SLOW_S: f64 = 0.5;
 /// After this wait, a growing queue serves its newest request first.
 const STANDING_QUEUE_S: f64 = 0.5;
-const TREND_S: f64 = 5.0;
+/// A visitor hardly notices this wait for a thread.
+const MOMENT_S: f64 = 1.0;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FlowKey {
     pub page: Rc<str>,
     pub senders: Senders,
+}
+
+impl FlowKey {
+    pub fn is_write(&self) -> bool {
+        !["GET ", "HEAD ", "OPTIONS "]
+            .iter()
+            .any(|method| self.page.starts_with(method))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,12 +40,12 @@ pub enum Senders {
 
 /// A sum in which each addend fades within some seconds.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct FadingSum {
+pub struct FadingSum<const WITHIN_S: u8 = 5> {
     sum: f64,
     added_s: f64,
 }
 
-impl FadingSum {
+impl<const WITHIN_S: u8> FadingSum<WITHIN_S> {
     pub fn add(&mut self, now_s: f64, addend: f64) {
         *self = Self {
             sum: self.at(now_s) + addend,
@@ -45,11 +54,11 @@ impl FadingSum {
     }
 
     pub fn at(self, now_s: f64) -> f64 {
-        self.sum * ((self.added_s - now_s) / TREND_S).exp()
+        self.sum * ((self.added_s - now_s) / f64::from(WITHIN_S)).exp()
     }
 
     pub fn per_s(self, now_s: f64) -> f64 {
-        self.at(now_s) / TREND_S
+        self.at(now_s) / f64::from(WITHIN_S)
     }
 }
 
@@ -64,6 +73,7 @@ pub struct Flow {
     body_s: f64,
     pub arrivals: FadingSum,
     pub ends: FadingSum,
+    recent_ends: FadingSum<1>,
     /// Arrivals less starts.  It stays near 0 for clients that wait for one answer before they ask again.
     pub surplus: FadingSum,
     /// When the latest request started that was answered in time.
@@ -77,6 +87,8 @@ pub struct Flow {
     /// The age of the median running request, at the last tick.
     age_s: f64,
     is_stuck: bool,
+    /// Whether it has ever been known as a quick page.
+    was_quick: bool,
     /// None until the first response has ended.
     usual_class: Option<Class>,
 }
@@ -84,7 +96,13 @@ pub struct Flow {
 impl Flow {
     /// Returns a new flow that is taken for as quick or slow as this one, until it has an answer of its own.
     pub fn branch(&self) -> Self {
+        let usual = if self.usual_class == Some(Class::Slow) {
+            self.usual.clone()
+        } else {
+            UsualTime::default()
+        };
         Self {
+            usual,
             usual_class: self.usual_class,
             ..Self::default()
         }
@@ -93,6 +111,7 @@ impl Flow {
     /// Takes the times of a response that has ended.  The delays of the heaviest flow count as its own.
     pub fn note_end(&mut self, now_s: f64, held_s: f64, body_s: f64, is_heaviest: bool) {
         self.ends.add(now_s, 1.0);
+        self.recent_ends.add(now_s, 1.0);
         let gain = if self.held_s > 0.0 { 0.25 } else { 1.0 };
         self.held_s += gain * (held_s - self.held_s);
         self.body_s += gain * (body_s - self.body_s);
@@ -115,6 +134,7 @@ impl Flow {
         } else {
             Class::Quick
         });
+        self.was_quick |= self.is_usually_quick() && !self.usual.has_few_samples();
     }
 
     pub fn usual_duration_s(&self) -> Option<f64> {
@@ -140,6 +160,11 @@ impl Flow {
         self.usual.mean_s().is_none()
     }
 
+    /// Whether a page that used to be quick is stuck or slow now.
+    pub fn has_slowed_down(&self) -> bool {
+        self.was_quick && (self.is_stuck || !self.is_usually_quick())
+    }
+
     pub fn is_usually_quick(&self) -> bool {
         self.usual_class == Some(Class::Quick)
     }
@@ -157,6 +182,19 @@ impl Flow {
         self.running.len() as f64 * self.expected_duration_s()
     }
 
+    /// Counts the running requests that should end within the next moment.
+    pub fn count_ending(&self, now_s: f64) -> usize {
+        let Some(usual_s) = self.usual_duration_s().filter(|_| !self.is_stuck) else {
+            return 0;
+        };
+        let ages_s = self.running.values().map(|started_s| now_s - started_s);
+        ages_s
+            .take_while(|age_s| *age_s >= usual_s - MOMENT_S)
+            .filter(|age_s| *age_s <= 1.25 * usual_s + MOMENT_S / 4.0)
+            .count()
+            .min(self.recent_ends.at(now_s).ceil() as usize)
+    }
+
     pub fn reset_age(&mut self) {
         self.age_s = 0.0;
         self.is_stuck = false;
@@ -170,6 +208,10 @@ impl Flow {
             .map_or(0.0, |started_s| now_s - started_s);
         let overdue_s = SLOW_S.max(2.0 * self.usual_duration_s().unwrap_or_default());
         self.is_stuck = self.age_s > overdue_s && now_s - self.last_in_time_s > SLOW_S;
+    }
+
+    pub fn waited_s(&self, now_s: f64) -> f64 {
+        self.waiting.values().next().map_or(0.0, |arrived_s| now_s - arrived_s)
     }
 
     pub fn has_growing_queue(&self, now_s: f64) -> bool {
@@ -188,7 +230,8 @@ impl Flow {
         let is_growing = self.has_growing_queue(now_s);
         let is_hopeless = senders == Senders::Visitors
             && waited_s + self.usual.overdue_after_s().unwrap_or_default() > 0.8 * PATIENCE_S;
-        let prefers_newest = !self.is_long_running() && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
+        let is_long = self.is_long_running() || (self.usual_class.is_none() && self.age_s > PATIENCE_S);
+        let prefers_newest = !is_long && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
         Some(if prefers_newest { *newest } else { *oldest })
     }
 }

@@ -34,6 +34,7 @@ impl<T> IndexMut<Class> for ByClass<T> {
 
 /// With this limit, one slow page gets 12 slots.  A pool of 15 connections, a common default, then has some left.
 pub const FIRST_LIMIT: f64 = 15.0;
+const FIRST_SAFE_LOAD: usize = 12;
 const HIGHEST_LIMIT: f64 = 10_000.0;
 const CUT_FACTOR: f64 = 0.9;
 /// A load is low up to this share of the load at which the episode began.
@@ -100,6 +101,8 @@ struct Episode {
     last_overdue_s: f64,
     limit_before: f64,
     first_load: usize,
+    /// Of both classes, because a flow may change its class in an overload.
+    first_total_load: usize,
     delay_at_first_load: Mean,
     delay_at_low_load: Mean,
 }
@@ -157,6 +160,21 @@ impl Limit {
             .is_some_and(|episode| self.is_measured(now_s) && load as f64 <= LOW_LOAD * episode.first_load as f64)
     }
 
+    /// Whether cuts have left only this load, which is the lowest.
+    pub fn is_cut_to(&self, now_s: f64, load: usize) -> bool {
+        self.is_measured(now_s) && self.requests <= self.lowest && load as f64 <= self.lowest
+    }
+
+    /// Returns how many requests may stay for long: the application is known to have a thread beside them.
+    pub fn safe_load(&self) -> usize {
+        let assumed = if self.episode.is_some() && self.lowest < FIRST_LIMIT {
+            0
+        } else {
+            self.safe_peak.max(FIRST_SAFE_LOAD)
+        };
+        self.proven.get().max(assumed)
+    }
+
     pub fn safe_peak(&self) -> usize {
         self.safe_peak
     }
@@ -164,6 +182,15 @@ impl Limit {
     /// Takes over what an earlier scheduler has seen.
     pub fn restore_safe_peak(&mut self, safe_peak: usize) {
         self.safe_peak = safe_peak;
+    }
+
+    /// A quiet site keeps the first limit at least, and takes no pause.
+    pub fn note_quiet(&mut self, is_quiet: bool) {
+        self.lowest = if is_quiet { FIRST_LIMIT } else { 1.0 };
+        self.requests = self.requests.max(self.lowest);
+        if is_quiet {
+            self.paused_until_s = f64::NEG_INFINITY;
+        }
     }
 
     pub fn has_had_queue(&self, now_s: f64) -> bool {
@@ -193,7 +220,7 @@ impl Limit {
     }
 
     /// Requests were overdue beside this load.
-    pub fn cut(&mut self, now_s: f64, load: usize) {
+    pub fn cut(&mut self, now_s: f64, load: usize, total_load: usize) {
         match &mut self.episode {
             Some(episode) if now_s - episode.last_overdue_s < EPISODE_GAP_S => episode.last_overdue_s = now_s,
             _ => {
@@ -205,6 +232,7 @@ impl Limit {
                     last_overdue_s: now_s,
                     limit_before: self.requests,
                     first_load: load,
+                    first_total_load: total_load,
                     delay_at_first_load: Mean::default(),
                     delay_at_low_load: Mean::default(),
                 });
@@ -213,6 +241,14 @@ impl Limit {
         self.requests = self.requests.min((CUT_FACTOR * load as f64).floor().max(self.lowest));
         self.last_cut_s = now_s;
         self.safe_peak = self.safe_peak.min(self.get());
+    }
+
+    pub fn revert_cuts(&mut self) {
+        if let Some(episode) = self.episode.take() {
+            self.requests = episode.limit_before;
+        }
+        self.last_cut_s = f64::NEG_INFINITY;
+        self.paused_until_s = f64::NEG_INFINITY;
     }
 
     /// A visitor was hurt, who would not have been at `safe_load`.
@@ -231,7 +267,7 @@ impl Limit {
     }
 
     /// Takes the delay of an overdue answer.  Returns true if the cuts have proved useless, and are taken back.
-    pub fn note_delay(&mut self, started_s: f64, load: usize, delay_s: f64) -> bool {
+    pub fn note_delay(&mut self, started_s: f64, total_load: usize, delay_s: f64) -> bool {
         let Some(episode) = self
             .episode
             .as_mut()
@@ -239,20 +275,17 @@ impl Limit {
         else {
             return false;
         };
-        let share = load as f64 / episode.first_load as f64;
+        let share = total_load as f64 / episode.first_total_load as f64;
         if share > 0.8 {
             episode.delay_at_first_load.add(delay_s);
         } else if share <= LOW_LOAD && started_s > episode.began_s {
             episode.delay_at_low_load.add(delay_s);
         }
-        let both_means = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(5));
+        let both_means = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(8));
         let is_useless =
             both_means.is_some_and(|(first_delay_s, low_load_delay_s)| low_load_delay_s >= 0.8 * first_delay_s);
         if is_useless {
-            self.requests = episode.limit_before;
-            self.episode = None;
-            self.last_cut_s = f64::NEG_INFINITY;
-            self.paused_until_s = f64::NEG_INFINITY;
+            self.revert_cuts();
         }
         is_useless
     }

@@ -12,12 +12,13 @@ const LONGEST_WORD: usize = 40;
 const MOST_CHILDREN: usize = 32;
 const MOST_NAMES: usize = 2048;
 const MOST_CANDIDATES: usize = 256;
+const KEPT_PER_USE_S: f64 = 60.0;
 const FORGET_AFTER_S: f64 = 3600.0;
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 #[derive(Default)]
 pub struct PageNames {
-    /// When each name was last used.
+    /// When each name will be forgotten.  Each use adds a minute, so a scanner's paths soon make room.
     established: HashMap<String, f64>,
     children: HashMap<String, usize>,
     /// The names that were seen once.
@@ -56,8 +57,8 @@ impl PageNames {
 
     /// Notes a use of this name, and returns whether it stands for itself.
     fn establish(&mut self, now_s: f64, name: &str, parent_len: usize) -> bool {
-        if let Some(used_s) = self.established.get_mut(name) {
-            *used_s = now_s;
+        if let Some(until_s) = self.established.get_mut(name) {
+            *until_s = (until_s.max(now_s) + KEPT_PER_USE_S).min(now_s + FORGET_AFTER_S);
             return true;
         }
         let parent = &name[..parent_len];
@@ -72,13 +73,13 @@ impl PageNames {
             return false;
         }
         *self.children.entry(parent.to_owned()).or_default() += 1;
-        self.established.insert(name.to_owned(), now_s);
+        self.established.insert(name.to_owned(), now_s + KEPT_PER_USE_S);
         true
     }
 
     /// Makes room for the pages of a new release, or after a crawler.
     pub fn forget_unused(&mut self, now_s: f64) {
-        self.established.retain(|_, used_s| now_s - *used_s < FORGET_AFTER_S);
+        self.established.retain(|_, until_s| now_s < *until_s);
         self.children.clear();
         for name in self.established.keys() {
             let parent_len = name.find('?').or_else(|| name.rfind('/')).unwrap_or_default();
@@ -125,6 +126,18 @@ mod tests {
         settled_name(&mut names, "/blog/about", "");
         assert_eq!(names.name(0.0, "GET", "/blog/a-slug/comments", ""), "GET /blog/*");
         assert_eq!(names.name(0.0, "GET", "/blog/about", "anything=1"), "GET /blog/about?*");
+    }
+
+    #[test]
+    fn a_scanner_takes_the_names_only_for_a_minute() {
+        let mut names = PageNames::default();
+        settled_name(&mut names, "/cart", "");
+        for number in 0..80 {
+            names.name(0.0, "GET", &format!("/{}.php", "a".repeat(number / 2 % 35)), "");
+        }
+        names.forget_unused(2.0 * KEPT_PER_USE_S + 1.0);
+        assert_eq!(names.name(0.0, "GET", "/cart", ""), "GET /cart");
+        assert_eq!(settled_name(&mut names, "/checkout", ""), "GET /checkout");
     }
 
     #[test]

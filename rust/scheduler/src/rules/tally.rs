@@ -36,6 +36,7 @@ pub struct Heaviest {
     pub requests: u64,
     pub percent: u64,
     pub hurt: u64,
+    pub has_slowed_down: bool,
 }
 
 /// What one page, one client or all of them have had.
@@ -43,15 +44,15 @@ pub struct Heaviest {
 pub struct Share {
     pub requests: u64,
     pub hurt: u64,
-    /// The time for which the requests have waited or run.
-    pub open_s: f64,
+    /// The time for which the requests have run.
+    pub running_s: f64,
 }
 
 impl Share {
     fn add(&mut self, more: Self) {
         self.requests += more.requests;
         self.hurt += more.hurt;
-        self.open_s += more.open_s;
+        self.running_s += more.running_s;
     }
 }
 
@@ -109,7 +110,7 @@ impl Tally {
             .filter(|slice| now_s - slice.began_s <= WINDOW_S)
             .collect();
         let sum = |count: fn(&Slice) -> u64| recent.iter().map(|slice| count(slice)).sum();
-        let open_s: f64 = recent.iter().map(|slice| slice.all.open_s).sum();
+        let running_s: f64 = recent.iter().map(|slice| slice.all.running_s).sum();
         let queued_s = recent.iter().fold(0.0, |sum_s, slice| sum_s + slice.queued_s);
         let answers: u64 = sum(|slice| slice.answers_while_queued);
         Report {
@@ -121,10 +122,10 @@ impl Tally {
             hurt: sum(|slice| slice.all.hurt),
             queued_s,
             answers_per_s: if queued_s > 0.0 { answers as f64 / queued_s } else { 0.0 },
-            page: find_heaviest(recent.iter().map(|slice| &slice.pages), open_s, ToString::to_string),
+            page: find_heaviest(recent.iter().map(|slice| &slice.pages), running_s, ToString::to_string),
             client: find_heaviest(
                 recent.iter().map(|slice| &slice.clients),
-                open_s,
+                running_s,
                 |client| match client {
                     IpAddr::V4(address) => address.to_string(),
                     IpAddr::V6(network) => format!("{network}/64"),
@@ -137,7 +138,7 @@ impl Tally {
 
 fn find_heaviest<'a, K: Eq + Hash + 'a>(
     slices: impl Iterator<Item = &'a HashMap<K, Share>>,
-    all_open_s: f64,
+    all_running_s: f64,
     format_name: fn(&K) -> String,
 ) -> Option<Heaviest> {
     let mut shares: HashMap<&K, Share> = HashMap::new();
@@ -146,12 +147,13 @@ fn find_heaviest<'a, K: Eq + Hash + 'a>(
     }
     let (name, share) = shares
         .into_iter()
-        .max_by(|(_, left), (_, right)| left.open_s.total_cmp(&right.open_s))?;
-    let percent = (100.0 * share.open_s / all_open_s).round() as u64;
-    (share.open_s > 0.0).then(|| Heaviest {
+        .max_by(|(_, left), (_, right)| left.running_s.total_cmp(&right.running_s))?;
+    let percent = (100.0 * share.running_s / all_running_s).round() as u64;
+    (share.running_s > 0.0).then(|| Heaviest {
         name: format_name(name),
         requests: share.requests,
         percent,
         hurt: share.hurt,
+        has_slowed_down: false,
     })
 }

@@ -34,6 +34,10 @@ impl UsualTime {
         self.samples < FIRST_SAMPLES
     }
 
+    pub fn is_rough(&self) -> bool {
+        self.samples < 4 * FIRST_SAMPLES
+    }
+
     pub fn mean_s(&self) -> Option<f64> {
         (self.samples > 0).then_some(self.mean_s)
     }
@@ -68,7 +72,12 @@ impl UsualTime {
         };
         let gain = gain.max(1.0 / f64::from(self.samples + 1));
         // One stall must not spoil the estimate.
-        let error_s = took_s.min(2.0 * overdue_after_s) - self.mean_s;
+        let is_confirmed = trust == Trust::Full && was_overdue;
+        let error_s = if is_confirmed {
+            took_s
+        } else {
+            took_s.min(2.0 * overdue_after_s)
+        } - self.mean_s;
         self.mean_s += gain * error_s;
         self.deviation_s += gain * (error_s.abs() - self.deviation_s);
         self.samples = self.samples.saturating_add(1);

@@ -46,6 +46,8 @@ pub enum Figure {
     Recovery,
     /// For the traffic that loses most: its answers in time, as a share of those without the scheduler.
     Healthy,
+    /// The share of all requests that are answered in time, or delayed by less than half a second.
+    Rise,
 }
 
 impl Case {
@@ -57,12 +59,16 @@ impl Case {
         match self.figure {
             Figure::Ordinary => share(world.select(ORDINARY, TROUBLE_S)),
             Figure::Recovery => share(world.select(ORDINARY, site.stall_s.end + 10.0)),
+            Figure::Rise => {
+                let visits = world.select(0..site.traffic.len(), TROUBLE_S);
+                visits.iter().filter(|visit| is_undisturbed(visit)).count() as f64 / visits.len() as f64
+            }
             Figure::Crowd { capacity_per_s } => {
                 let counted_s = site.lasts_s - TROUBLE_S - IN_TIME_S;
                 in_time(&world.select(0..site.traffic.len(), TROUBLE_S)) / (capacity_per_s * counted_s)
             }
             Figure::Healthy => {
-                assert!(!world.visits.iter().any(|visit| visit.is_refused), "{self:?}");
+                assert!(!world.visits.iter().any(|visit| visit.is_refused), "{}", self.name);
                 let plain = World::run(site, seed, false);
                 let ratio = |number| rate_healthy(&world, site, number) / rate_healthy(&plain, site, number);
                 (0..site.traffic.len()).map(ratio).fold(1.0, f64::min)
@@ -72,12 +78,13 @@ impl Case {
 }
 
 /// A page that needs long is in time if it is delayed by less than half a second.
+fn is_undisturbed(visit: &Visit) -> bool {
+    visit.took_s <= IN_TIME_S.max(visit.needs_s + 0.5)
+}
+
 fn rate_healthy(world: &World, site: &Site, number: usize) -> f64 {
     let visits = world.select(number..number + 1, TROUBLE_S);
-    let in_time = visits
-        .iter()
-        .filter(|visit| visit.took_s <= IN_TIME_S.max(visit.needs_s + 0.5))
-        .count() as f64;
+    let in_time = visits.iter().filter(|visit| is_undisturbed(visit)).count() as f64;
     let is_throughput = matches!(site.traffic[number].senders, Senders::Programs { .. });
     if is_throughput {
         in_time

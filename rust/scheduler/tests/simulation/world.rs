@@ -51,14 +51,18 @@ pub enum Senders {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Traffic {
+    pub method: &'static str,
     /// `{slug}` stands for a random word.
     pub path: &'static str,
     pub senders: Senders,
     pub sleep_s: f64,
     pub cpu_s: f64,
+    /// After its sleep, a request has its process to itself for this long, as in an event loop.
+    pub block_s: f64,
     /// The standard deviation of a request's time, as a share of the mean.
     pub spread: f64,
     pub from_s: f64,
+    pub until_s: f64,
     /// After this long the client leaves, and may ask again.
     pub patience_s: f64,
     pub retries: u32,
@@ -67,12 +71,15 @@ pub struct Traffic {
 impl Traffic {
     pub fn new(path: &'static str, sleep_s: f64, senders: Senders) -> Self {
         Self {
+            method: "GET",
             path,
             senders,
             sleep_s,
             cpu_s: 0.0,
+            block_s: 0.0,
             spread: 0.1,
             from_s: 0.0,
+            until_s: f64::INFINITY,
             patience_s: f64::INFINITY,
             retries: 0,
         }
@@ -107,6 +114,7 @@ struct Job {
     retries: u32,
     sleep_s: f64,
     cpu_s: f64,
+    block_s: f64,
     has_left: bool,
 }
 
@@ -145,7 +153,7 @@ impl<'a> World<'a> {
         for step in 0..(site.lasts_s / STEP_S) as u32 {
             world.now_s = f64::from(step) * STEP_S;
             for (number, next_s) in next_s.iter_mut().enumerate() {
-                while *next_s <= world.now_s {
+                while *next_s <= world.now_s.min(site.traffic[number].until_s) {
                     *next_s += world.let_arrive(number);
                 }
             }
@@ -187,13 +195,15 @@ impl<'a> World<'a> {
             0.0
         };
         let (sleep_s, cpu_s) = (traffic.sleep_s * factor + slowdown_s, traffic.cpu_s * factor);
-        let needs_s = sleep_s + cpu_s;
+        let block_s = traffic.block_s * factor;
+        let needs_s = sleep_s + cpu_s + block_s;
         let job = Job {
             visit: self.visits.len(),
             address,
             retries,
             sleep_s,
             cpu_s,
+            block_s,
             has_left: false,
         };
         self.visits.push(Visit {
@@ -210,7 +220,7 @@ impl<'a> World<'a> {
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let client = IpAddr::V4(Ipv4Addr::from_bits(address));
         let arrival = Arrival {
-            method: "GET",
+            method: traffic.method,
             path,
             query,
             client,
@@ -299,14 +309,23 @@ impl<'a> World<'a> {
             .flat_map(|process| process.running.clone())
             .collect();
         let computing = running.iter().filter(|id| self.jobs[id].cpu_s > 0.0).count();
+        let is_blocking = |id: &Id| self.jobs[id].sleep_s <= 0.0 && self.jobs[id].block_s > 0.0;
+        let blocking: Vec<Id> = self
+            .processes
+            .iter()
+            .filter_map(|process| process.running.iter().copied().find(is_blocking))
+            .collect();
         for id in running {
             let job = self.jobs.get_mut(&id).unwrap();
+            if blocking.contains(&id) {
+                job.block_s -= STEP_S;
+            }
             if job.cpu_s > 0.0 {
                 job.cpu_s -= STEP_S / computing as f64;
             } else {
                 job.sleep_s -= STEP_S;
             }
-            if job.cpu_s <= 0.0 && job.sleep_s <= 0.0 {
+            if job.cpu_s <= 0.0 && job.sleep_s <= 0.0 && job.block_s <= 0.0 {
                 self.finish(id);
             }
         }

@@ -12,8 +12,6 @@ from flightmode.provision.desired.desired_state import DesiredHost, HostBundle, 
 from flightmode.provision.desired.systemd_units import NO_PRIVILEGES, render_sandbox_options
 
 _PROGRAM: Final = f"{CURRENT}/bin/{scheduler.PROGRAM}"
-_CONTAINER_NETWORKS: Final = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16"
-"""Podman and Docker may rewrite 127.0.0.1 to a container's address, and systemd's filter sees the new one."""
 
 
 def add_scheduler(_config: Config, host: DesiredHost, _bundle: HostBundle) -> DesiredHost:
@@ -60,7 +58,7 @@ RuntimeDirectoryPreserve=yes
 # The entry's keys are in these two places.
 InaccessiblePaths={DIRECTORY}
 TemporaryFileSystem=/var/lib:ro
-LimitNOFILE=32768
+LimitNOFILE=262144
 MemoryMax=20%
 OOMPolicy=continue
 OOMScoreAdjust=-500
@@ -68,8 +66,6 @@ CPUWeight=500
 {render_sandbox_options()}{NO_PRIVILEGES}# An empty value resets the list above.
 RestrictAddressFamilies=
 RestrictAddressFamilies=AF_UNIX AF_INET
-IPAddressDeny=any
-IPAddressAllow=localhost {_CONTAINER_NETWORKS}
 ProtectProc=invisible
 
 [Install]

@@ -120,6 +120,8 @@ def _is_flood(cause: Cause, heavy: HeavyTraffic, others: _Group) -> bool:
     has_others_served = (others.requests - others.hurt) * _HURT_PER_SERVED >= heavy.hurt
     if cause is Cause.CLIENT:
         return is_unusual or has_others_served
+    if heavy.has_slowed_down:
+        return False
     # A request that may write is somebody's order or login.
     method, _, target = heavy.name.partition(" ")
     return is_unusual and has_others_served and method in ("GET", "HEAD") and target.partition("?")[0] != "/"

@@ -103,7 +103,7 @@ def _describe_shares(machine: str, report: SchedulerReport) -> str:
         for kind, heavy in (("the client", report.client), ("the page", report.page))
         if heavy is not None and heavy.percent >= _HEAVY_PERCENT and heavy.requests >= _LEAST_REQUESTS
     )
-    return f"Of the last minute's total request time on {machine}, {shares}" if shares and report.hurt else ""
+    return f"Of the last minute's running time on {machine}, {shares}" if shares and report.hurt else ""
 
 
 def _list_absorbing_reports(entry: SiteFacts) -> list[tuple[str, SchedulerReport]]:

@@ -75,6 +75,7 @@ CASES: dict[str, tuple[SchedulerReport, Overload | None]] = {
     "a page beside which hardly any is served": (replace(FLOOD, requests=4100, page=ARCHIVE), harm(Cause.PAGE)),
     "a page that may be the usual one": (replace(FLOOD, page=replace(ARCHIVE, is_usual=None)), harm(Cause.PAGE)),
     "the home page": (replace(FLOOD, page=replace(ARCHIVE, name="GET /?ref")), harm(Cause.PAGE)),
+    "a quick page that now hangs": (replace(FLOOD, page=replace(ARCHIVE, has_slowed_down=True)), harm(Cause.PAGE)),
     **{
         f"a checkout that hangs, usual: {is_usual}": (
             replace(BUSY, hurt=50, page=HeavyTraffic("POST /checkout", 60, 90, 50, is_usual)),
