@@ -4,7 +4,8 @@
 //! 2. It starts if the limit of its flow's class has room (`limit.rs`).  One slow flow gets about 4/5 of it.
 //! 3. Of the flows that wait, the one with the fewest running requests goes first (`admission.rs`).
 //! 4. A request holds its slot until its response has ended.
-//! 5. Each answer is compared with its flow's `usual_time.rs`, and the limits follow (`learning.rs`, `capacity.rs`).
+//! 5. Each answer is compared with its flow's `usual_time.rs`, (`learning.rs`), and the limits fall (`capacity.rs`) or
+//!    rise (`growth.rs`).
 //!
 //! So this is an adaptive concurrency limit, with fair queuing between flows, and LIFO in a standing queue.  Terms:
 //!
@@ -19,6 +20,7 @@
 mod admission;
 mod capacity;
 mod flow;
+mod growth;
 mod learning;
 mod limit;
 mod pages;

@@ -1,23 +1,12 @@
-//! Turns answers and overdue requests into votes, and raises the limits while requests wait.
+//! Turns answers and overdue requests into votes and usual times.
 
 use super::capacity::Load;
-use super::flow::{Flow, FlowKey};
-use super::limit::{ByClass, CLASSES, Class, FIRST_LIMIT};
+use super::flow::FlowKey;
+use super::limit::{ByClass, Class, FIRST_LIMIT};
 use super::tally::Share;
 use super::usual_time::{Trust, UsualTime};
-use super::{Id, PATIENCE_S, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Request, Run, Scheduler, Verdict};
+use super::{Id, PATIENCE_S, Request, Run, Scheduler, Verdict};
 
-/// Up to this limit the ramp goes on while hardly anybody else asks, as for the long polls of a quiet site.
-const QUIET_LIMIT: f64 = 80.0;
-
-const QUIET_PER_S: f64 = 2.0;
-/// In how many of a flow's durations the limit grows by its own size: while the flow's answers are prompt, while they
-/// are not, and while it has none.
-const PROMPT_DOUBLING: f64 = 2.5;
-const DELAYED_DOUBLING: f64 = 6.0;
-const UNPROVEN_DOUBLING: f64 = 4.0;
-/// How many times its own size the limit grows in one duration, until the capacity has been found.
-const HURRIED_DOUBLINGS: f64 = 4.0;
 /// A site is quiet if it gives fewer timely answers a second.
 const QUIET_ANSWERS_PER_S: f64 = 1.0;
 /// On a quiet site, a flow with more running requests is taken for long polls or a slow page.
@@ -63,35 +52,17 @@ impl Scheduler {
                 .note_delay(now_s, run.started_s, run.load, delay_s, slowest_s);
         }
         self.note_cost(&key, client, run, took_s);
-        let trust = self.capacity.weigh_answer(
-            now_s,
-            run.started_s,
-            run.load,
-            is_overdue == Some(true),
-            may_vote || run.has_voted_overdue,
-        );
         if took_s <= PATIENCE_S {
             self.timely_answers.add(now_s, 1.0);
         }
-        let is_blameless = self.capacity.is_blameless(now_s);
-        let is_small_load = run.load.total() <= FIRST_LIMIT as usize;
-        let trust = match () {
-            () if self.is_quiet(now_s) && self.is_slow_by_itself(now_s, &key) => Trust::Full,
-            // The shortest requests end first, so a new page must take the longer ones too.
-            () if trust == Trust::Untrusted
-                && is_small_load
-                && self.flows[&key].usual.is_rough()
-                && took_s <= PATIENCE_S =>
-            {
-                Trust::Partial
-            }
-            () => trust,
-        };
+        self.learn_usual_time(
+            now_s,
+            &key,
+            run,
+            is_overdue == Some(true),
+            may_vote || run.has_voted_overdue,
+        );
         let flow = self.flow_mut(&key);
-        if trust == Trust::Full && is_overdue == Some(true) && took_s > PATIENCE_S && is_blameless {
-            flow.usual = UsualTime::default();
-        }
-        flow.usual.learn(now_s, took_s, trust);
         if is_prompt {
             flow.last_prompt_s = now_s;
         }
@@ -99,6 +70,32 @@ impl Scheduler {
             flow.in_time_started_s = flow.in_time_started_s.max(run.started_s);
             flow.last_in_time_s = now_s;
         }
+    }
+
+    fn learn_usual_time(&mut self, now_s: f64, key: &FlowKey, run: Run, is_overdue: bool, is_voter: bool) {
+        let took_s = now_s - run.started_s;
+        let mut load = run.load;
+        if is_overdue {
+            // Its thread may also have gone to a request that started a moment later.
+            load.work_s = load.work_s.max(self.measure_load().work_s);
+        }
+        let mut trust = self
+            .capacity
+            .weigh_answer(now_s, run.started_s, load, is_overdue, is_voter);
+        // The shortest requests end first, so a new page must learn from the longer ones too.
+        let is_early = self.flows[key].usual.is_rough() && load.total() <= FIRST_LIMIT as usize && took_s <= PATIENCE_S;
+        if self.is_quiet(now_s) && self.is_slow_by_itself(now_s, key) {
+            trust = Trust::Full;
+        } else if trust == Trust::Untrusted && is_early {
+            trust = Trust::Partial;
+        }
+        let starts_anew =
+            trust == Trust::Full && is_overdue && took_s > PATIENCE_S && self.capacity.is_blameless(now_s);
+        let flow = self.flow_mut(key);
+        if starts_anew {
+            flow.usual = UsualTime::default();
+        }
+        flow.usual.learn(now_s, took_s, trust);
     }
 
     /// Returns the running requests that may be to blame if the next one is overdue.
@@ -117,8 +114,8 @@ impl Scheduler {
         running
     }
 
-    /// On a quiet site, too few requests show whether there is an overload, and few would suffer from one.  So in doubt,
-    /// the scheduler lets requests run.
+    /// On a quiet site, too few requests show whether there is an overload, and few would suffer from one.  So in
+    /// doubt, the scheduler lets requests run.
     pub(super) fn is_quiet(&self, now_s: f64) -> bool {
         self.timely_answers.per_s(now_s) < QUIET_ANSWERS_PER_S
     }
@@ -127,15 +124,6 @@ impl Scheduler {
     fn is_slow_by_itself(&self, now_s: f64, key: &FlowKey) -> bool {
         let flow = &self.flows[key];
         flow.is_long_running() || (self.is_quiet(now_s) && flow.running.len() > MOST_OF_A_VICTIM)
-    }
-
-    /// Whether there is hardly another page that could suffer from this flow, and show it.
-    pub(super) fn is_alone(&self, now_s: f64, flow: &Flow) -> bool {
-        let has_voters = self
-            .quick_voted_s
-            .is_some_and(|voted_s| now_s - voted_s < 2.0 * PATIENCE_S)
-            || self.capacity.is_congested();
-        !has_voters || self.arrivals.per_s(now_s) - flow.arrivals.per_s(now_s) < QUIET_PER_S
     }
 
     fn may_vote(&self, now_s: f64, key: &FlowKey) -> bool {
@@ -201,71 +189,5 @@ impl Scheduler {
             }
         }
         has_overdue
-    }
-
-    /// Raises each limit that is used up, at the pace of the flow that may grow fastest.
-    pub(super) fn grow_limits(&mut self, now_s: f64, elapsed_s: f64, load: Load) {
-        if self.capacity.is_congested() {
-            return;
-        }
-        for class in CLASSES {
-            let limit = &self.capacity.limits[class];
-            let running = load.running[class];
-            let flows = self.active.iter().map(|key| (key, &self.flows[key]));
-            let waiting = flows.filter(|(_, flow)| flow.class() == class && !flow.waiting.is_empty());
-            let pace = waiting
-                .map(|(key, flow)| self.choose_pace(now_s, key, flow, running))
-                .max_by(f64::total_cmp);
-            // One more request would exceed one flow's share of the limit.
-            let is_nearly_full = (running + 1) * (RUNNING_PER_FREE_SLOT + 1) > limit.get() * RUNNING_PER_FREE_SLOT;
-            if let Some(slots_per_s) = pace.filter(|_| is_nearly_full) {
-                self.capacity.limits[class].grow(now_s, running, slots_per_s * elapsed_s);
-            }
-        }
-    }
-
-    /// Returns by how many slots a second the limit grows for this flow.
-    ///
-    /// The slower its requests, the slower the growth.  That spreads their starts and so their ends.  If the limit then
-    /// overshoots the threads, one is soon free.
-    fn choose_pace(&self, now_s: f64, key: &FlowKey, flow: &Flow, running: usize) -> f64 {
-        let limit = &self.capacity.limits[flow.class()];
-        let slots = limit.get() as f64;
-        let is_unmeasured = !limit.is_measured(now_s);
-        if is_unmeasured && flow.class() == Class::Slow && running < limit.safe_peak() {
-            return slots.max(RAMP_PER_S);
-        }
-        // A short queue can be served with little risk.  A flood could not be served anyway.
-        let is_short = 2 * flow.waiting.len() <= 3 * flow.running.len();
-        let is_flooded = flow.has_growing_queue(now_s) && now_s - flow.last_arrival_s < 1.0;
-        let boost = if is_short && !is_flooded { 3.0 } else { 1.0 };
-        if !flow.is_unproven() {
-            let may_hurry = flow.expected_duration_s() <= PATIENCE_S || (is_short && !is_flooded);
-            if may_hurry && is_unmeasured && flow.class() == Class::Slow && !self.is_alone(now_s, flow) {
-                // `has_slow_room` keeps this safe.
-                return HURRIED_DOUBLINGS * slots / flow.expected_duration_s().max(1.0);
-            }
-            let duration_s = flow.expected_duration_s().max(0.1);
-            let durations_to_double = if now_s - flow.last_prompt_s < duration_s {
-                PROMPT_DOUBLING / boost
-            } else {
-                DELAYED_DOUBLING
-            };
-            return (slots / (durations_to_double * duration_s)).min(boost * flow.ends.per_s(now_s));
-        }
-        // It takes a second to see whether a queue grows.  With a long queue, the first answers may soon tell more.
-        let is_watched_enough = flow.waited_s(now_s) >= 1.0 && (is_short || flow.expected_duration_s() >= 5.0);
-        let ramp_until = if self.is_alone(now_s, flow) {
-            QUIET_LIMIT
-        } else {
-            FIRST_LIMIT
-        };
-        match () {
-            // A GET that does not end may be a long poll, but a write hangs.
-            () if key.is_write() && slots >= FIRST_LIMIT => 0.0,
-            () if is_unmeasured && slots < ramp_until => RAMP_PER_S,
-            () if is_flooded || !is_watched_enough => 0.0,
-            () => boost * slots / (UNPROVEN_DOUBLING * flow.expected_duration_s().max(2.0)),
-        }
     }
 }
