@@ -85,14 +85,20 @@ impl Scheduler {
             0 => usize::MAX,
             most_running => most_running.saturating_sub(load.total()),
         };
-        let rank = |flow: &Flow| (flow.running.len(), (1000.0 * flow.expected_duration_s()) as u64);
+        let rank = |key: &FlowKey, flow: &Flow| {
+            (
+                flow.is_next_late(now_s, key.senders),
+                flow.running.len(),
+                (1000.0 * flow.expected_duration_s()) as u64,
+            )
+        };
         let mut waiting: Vec<(&FlowKey, &Flow)> = self
             .active
             .iter()
             .map(|key| (key, &self.flows[key]))
             .filter(|(_, flow)| !flow.waiting.is_empty())
             .collect();
-        waiting.sort_by_key(|(_, flow)| rank(flow));
+        waiting.sort_by_cached_key(|(key, flow)| rank(key, flow));
         let survey = LazyCell::new(|| self.survey(now_s));
         let may_start = |key: &FlowKey, flow: &Flow| {
             let running = flow.running.len();

@@ -218,6 +218,14 @@ impl Flow {
         self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s)
     }
 
+    /// Whether the request that would start next is too late already.  Those of other flows may still be in time.
+    pub fn is_next_late(&self, now_s: f64, senders: Senders) -> bool {
+        self.is_usually_quick()
+            && self
+                .choose_next(now_s, senders)
+                .is_some_and(|id| now_s - self.waiting[&id] > 0.8 * PATIENCE_S)
+    }
+
     /// Returns the waiting request to start next.
     ///
     /// That is the oldest, unless the queue stands.  Then the oldest would be answered too overdue, and so would each
