@@ -161,14 +161,13 @@ impl Scheduler {
             .into();
         let key = self.choose_flow(page, client);
         let flow = self.flow_mut(&key);
-        flow.waiting.insert(id, now_s);
+
         flow.arrivals.add(now_s, 1.0);
         flow.surplus.add(now_s, 1.0);
         flow.last_arrival_s = now_s;
         let usual_s = flow.usual.mean_s().unwrap_or_default();
-        self.waiting += 1;
         self.arrivals.add(now_s, 1.0);
-        *self.open_by_client.entry(client).or_default() += 1;
+
         self.tally.current(now_s).add(
             &key.page,
             client,
@@ -177,7 +176,7 @@ impl Scheduler {
                 ..Share::default()
             },
         );
-        self.active.insert(key.clone());
+
         // It must not start when it can't finish before HAProxy gives up.
         let deadline_s = now_s + (arrival.longest_wait_s - usual_s).max(arrival.longest_wait_s / 10.0);
         let request = Request {
@@ -189,7 +188,7 @@ impl Scheduler {
             is_late: false,
             is_hurt: false,
         };
-        self.requests.insert(id, request);
+        self.remember(id, request);
         self.dispatch(now_s);
         if self.waiting > MOST_WAITING {
             let longest = self
@@ -350,6 +349,18 @@ impl Scheduler {
         self.count_as_hurt(now_s, id);
         self.forget(id);
         self.verdicts.push((id, verdict));
+    }
+
+    fn remember(&mut self, id: Id, request: Request) {
+        self.waiting += usize::from(request.run.is_none());
+        let flow = self.flows.entry(request.flow.clone()).or_default();
+        match request.run {
+            Some(run) => flow.running.insert(run.start_number, run.started_s),
+            None => flow.waiting.insert(id, request.arrived_s),
+        };
+        self.active.insert(request.flow.clone());
+        *self.open_by_client.entry(request.client).or_default() += 1;
+        self.requests.insert(id, request);
     }
 
     fn forget(&mut self, id: Id) -> Option<Request> {

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use super::capacity::Load;
-use super::flow::{Flow, FlowKey, Senders};
+use super::flow::{Flow, FlowKey, SLOW_S, Senders};
 use super::limit::{ByClass, CLASSES, Class};
-use super::{Id, MOST_REMEMBERED, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Run, Scheduler, Verdict};
+use super::{Id, MOST_REMEMBERED, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Request, Run, Scheduler, Verdict};
 
 /// A browser opens up to six connections.
 const BUSY_CLIENT_REQUESTS: usize = 6;
@@ -197,7 +197,7 @@ impl Scheduler {
         key
     }
 
-    /// If a quick page is stuck and holds the most slots, moves its busier clients to a queue of their own.
+    /// If a quick page has become slow and holds the most slots, moves its busier clients to a flow of their own.
     pub(super) fn set_suspects_apart(&mut self) {
         let Some(key) = self
             .heaviest
@@ -209,27 +209,18 @@ impl Scheduler {
         if !self.flows[&key].has_slowed_down() || self.capacity.is_congested() {
             return;
         }
-        let is_suspect = |id: &Id| self.open_by_client[&self.requests[id].client] >= SUSPECT_CLIENT_REQUESTS;
-        let ids: Vec<Id> = self.flows[&key].waiting.keys().copied().filter(is_suspect).collect();
+        let is_suspect =
+            |request: &Request| request.flow == key && self.open_by_client[&request.client] >= SUSPECT_CLIENT_REQUESTS;
+        let suspects = self.requests.iter().filter(|(_, request)| is_suspect(request));
         let apart = FlowKey {
             senders: Senders::Costly,
             ..key.clone()
         };
-        for id in ids {
-            let request = self.request_mut(id);
+        for id in suspects.map(|(id, _)| *id).collect::<Vec<Id>>() {
+            let mut request = self.forget(id).expect("the request is open");
+            self.remember_costly(request.client, &key);
             request.flow = apart.clone();
-            let (client, arrived_s) = (request.client, request.arrived_s);
-            self.flow_mut(&key).waiting.remove(&id);
-            self.flows
-                .entry(apart.clone())
-                .or_default()
-                .waiting
-                .insert(id, arrived_s);
-            self.active.insert(apart.clone());
-            self.remember_costly(client, &key);
-        }
-        if self.flows[&key].running.is_empty() && self.flows[&key].waiting.is_empty() {
-            self.active.remove(&key);
+            self.remember(id, request);
         }
     }
 
@@ -254,7 +245,7 @@ impl Scheduler {
             .is_some_and(|overdue_after_s| took_s > 3.0 * overdue_after_s);
         if is_long && visitors.in_time_started_s > run.started_s {
             self.remember_costly(client, key);
-        } else if !is_long && !self.costly.is_empty() {
+        } else if !is_long && took_s < SLOW_S && !self.costly.is_empty() {
             self.costly.remove(&(client, key.page.clone()));
         }
     }

@@ -9,7 +9,7 @@ use super::usual_time::UsualTime;
 use super::{Id, PATIENCE_S};
 
 /// A flow is slow if its requests hold a slot for longer than this.
-const SLOW_S: f64 = 0.5;
+pub const SLOW_S: f64 = 0.5;
 /// After this wait, a growing queue serves its newest request first.
 const STANDING_QUEUE_S: f64 = 0.5;
 /// A visitor hardly notices this wait for a thread.
@@ -129,7 +129,10 @@ impl Flow {
         } else {
             SLOW_S
         };
-        self.usual_class = Some(if duration_s > border_s {
+        // A flood that was held back is quick again only for that reason.
+        let stays_slow =
+            self.usual_class == Some(Class::Slow) && !self.was_quick && self.waiting.len() > 2 * self.running.len() + 2;
+        self.usual_class = Some(if duration_s > border_s || stays_slow {
             Class::Slow
         } else {
             Class::Quick

@@ -81,6 +81,20 @@ fn a_flood_hurts_few_when_it_begins() {
 }
 
 #[test]
+fn a_flood_on_the_visitors_page_is_set_apart() {
+    let own_page = |server| {
+        flood(
+            "the visitors' page",
+            usual_shop(server),
+            even(programs("/products", 4.0, 120, 20)),
+        )
+    };
+    check(0.99, [own_page(GUNICORN)]);
+    // Its first requests pass as quick ones, and take all of so few threads.
+    check(0.75, [own_page(POOLED)]);
+}
+
+#[test]
 fn a_crowd_and_a_stall_leave_blocking_pages_their_capacity() {
     check(
         0.83,
