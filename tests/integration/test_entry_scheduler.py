@@ -95,6 +95,32 @@ async def test_of_the_requests_whose_clients_have_left_only_a_small_write_starts
         assert app.seen == [("GET", "/wait"), ("POST", "/webhook")]
 
 
+async def test_a_small_write_starts_although_haproxy_has_closed_its_connection(tmp_path: Path) -> None:
+    """HAProxy does not pass on every disconnect of a write, so this test takes its place."""
+    async with start_site(tmp_path) as bed:
+        entry = bed.entries["web1"]
+        route = f"apps {entry.address}:{entry.settings.site.port} 10000 0"
+        headers = f"Host: {DOMAIN}\r\nX-Forwarded-Proto: https\r\n{scheduler.HEADER}: {route}\r\n"
+        await command(bed, "web1", "hold 15000")
+        connections = []
+        for request in (
+            f"POST /webhook HTTP/1.1\r\n{headers}Content-Length: 4\r\n\r\npaid",
+            f"GET /page HTTP/1.1\r\n{headers}\r\n",
+        ):
+            _, connection = await asyncio.open_unix_connection(Path(entry.settings.run_dir) / scheduler.SOCKET)
+            connection.write(request.encode())
+            connections.append(connection)
+        await until_requests(bed, running=0, waiting=2)
+        for connection in connections:
+            connection.close()
+            await connection.wait_closed()
+        # The read was closed last, so the scheduler has seen both disconnects when it has dropped that one.
+        await until(lambda: read_report(bed), "the read is dropped", holds=lambda report: report["waiting"] < 2)
+        await command(bed, "web1", "hold 0")
+        await until_requests(bed, running=0, waiting=0)
+        assert bed.apps["web1"].seen == [("POST", "/webhook")]
+
+
 async def test_an_asynchronous_server_sees_a_disconnect(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         request = send(bed, "/wait")

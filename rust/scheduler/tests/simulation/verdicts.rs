@@ -91,3 +91,14 @@ fn a_hold_ends_by_itself() {
     let (now_s, _, verdict) = wait_for_verdict(&mut scheduler, 0.0);
     assert_eq!((now_s.round() as u32, verdict), (15, Verdict::Start));
 }
+
+#[test]
+fn a_full_queue_refuses_the_flood_and_not_the_customer() {
+    let mut scheduler = Scheduler::default();
+    scheduler.hold(0.0, 3.0);
+    scheduler.arrive(0.0, &arrival("POST", 0));
+    let flood: Vec<Id> = (1..=MOST_WAITING as u32)
+        .map(|client| scheduler.arrive(0.0, &arrival("GET", client)))
+        .collect();
+    assert_eq!(scheduler.take_verdicts(), [(flood[0], Verdict::Refuse)]);
+}

@@ -78,7 +78,7 @@ CASES: dict[str, tuple[SchedulerReport, Overload | None]] = {
     "a quick page that now hangs": (replace(FLOOD, page=replace(ARCHIVE, has_slowed_down=True)), harm(Cause.PAGE)),
     **{
         f"a checkout that hangs, usual: {is_usual}": (
-            replace(BUSY, hurt=50, page=HeavyTraffic("POST /checkout", 60, 90, 50, is_usual)),
+            replace(BUSY, hurt=50, page=HeavyTraffic("POST /checkout", 60, 90, hurt=50, is_usual=is_usual)),
             harm(Cause.PAGE),
         )
         for is_usual in (True, False)
@@ -105,8 +105,8 @@ def test_a_collapse_is_an_alarm_with_its_cause_and_the_measured_capacity() -> No
     assert signal.cause == (
         "the application on web1 is overloaded: 2000 of the last minute's 5000 requests were not answered in time "
         "(1200 late, 300 refused, 900 abandoned). The cause is growth of the usual traffic: add workers, or more or "
-        "larger machines. Its measured capacity is 24 requests at once, and 81 a second. "
-        "Of the last minute's waiting time on web1, the page GET /shop/* had 45 % (2000 requests)"
+        "larger machines. Its measured capacity is 24 requests at once, and 81 responses a second. "
+        "Of the last minute's running time on web1, the page GET /shop/* had 45 % (2000 requests)"
     )
 
 
@@ -159,7 +159,7 @@ def test_the_dashboard_shows_the_notice_or_the_alarm_with_client_and_page_as_tex
     facts = DashboardFacts(shop.seen.wall_s, shop.status(), shop.evidence, None)
     html = render_parts(facts, ViewerRights(names=True, past=True, owner=True)).parts["findings"]
     assert words in html
-    assert "24 requests at once, and 81 a second" in html
+    assert "24 requests at once, and 81 responses a second" in html
     assert r"the client 203.0.113.9 had 91 % (4000 requests) and the page GET /&lt;b&gt;\x1b had 93 %" in html
 
 

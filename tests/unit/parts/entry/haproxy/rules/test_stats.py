@@ -72,6 +72,12 @@ def test_requests_under_way_include_old_workers_and_those_from_other_entries() -
     assert [each.under_way for each in read_app_states(SETTINGS, unknown, ())] == [1, 1]
 
 
+@pytest.mark.parametrize("backend", ["direct-customers", "apps", "local"])
+def test_a_drain_waits_for_the_requests_at_the_scheduler(backend: str) -> None:
+    workers = HaproxyWorkers(worker({f"{backend}/scheduler": replace(UP, under_way=2)}))
+    assert [app.under_way for app in read_app_states(SETTINGS, workers, ())] == [2, 0]
+
+
 @pytest.mark.parametrize(
     ("row", "evidence"),
     [
