@@ -89,7 +89,7 @@ struct Request {
     flow: FlowKey,
     client: IpAddr,
     arrived_s: f64,
-    deadline_s: f64,
+    longest_wait_s: f64,
     run: Option<Run>,
     is_late: bool,
     is_hurt: bool,
@@ -160,12 +160,11 @@ impl Scheduler {
             .name(now_s, arrival.method, arrival.path, arrival.query)
             .into();
         let key = self.choose_flow(page, client);
+        self.gather_writes(&key, client);
         let flow = self.flow_mut(&key);
-
         flow.arrivals.add(now_s, 1.0);
         flow.surplus.add(now_s, 1.0);
         flow.last_arrival_s = now_s;
-        let usual_s = flow.usual.mean_s().unwrap_or_default();
         self.arrivals.add(now_s, 1.0);
 
         self.tally.current(now_s).add(
@@ -177,13 +176,11 @@ impl Scheduler {
             },
         );
 
-        // It must not start when it can't finish before HAProxy gives up.
-        let deadline_s = now_s + (arrival.longest_wait_s - usual_s).max(arrival.longest_wait_s / 10.0);
         let request = Request {
             flow: key,
             client,
             arrived_s: now_s,
-            deadline_s,
+            longest_wait_s: arrival.longest_wait_s,
             run: None,
             is_late: false,
             is_hurt: false,
@@ -328,6 +325,12 @@ impl Scheduler {
         let overdue_s =
             overdue_after_s.map_or(0.0, |after_s| run.answered_s.unwrap_or(now_s) - run.started_s - after_s);
         waited_s + overdue_s.max(0.0)
+    }
+
+    /// Whether a waiting request could no longer finish before HAProxy gives up.
+    fn is_expired(&self, now_s: f64, request: &Request) -> bool {
+        let usual_s = self.flows[&request.flow].usual.mean_s().unwrap_or_default();
+        now_s - request.arrived_s >= (request.longest_wait_s - usual_s).max(request.longest_wait_s / 10.0)
     }
 
     fn count_as_hurt(&mut self, now_s: f64, id: Id) {

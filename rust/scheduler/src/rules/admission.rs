@@ -71,6 +71,37 @@ impl Scheduler {
         }
     }
 
+    /// Brings a client's waiting writes into the flow of its new one, so that `find_earlier_write` sees them.
+    pub(super) fn gather_writes(&mut self, key: &FlowKey, client: IpAddr) {
+        if !key.is_write() || !self.open_by_client.contains_key(&client) {
+            return;
+        }
+        let other_keys = [Senders::Visitors, Senders::Costly, Senders::Busy(client)]
+            .into_iter()
+            .filter(|senders| *senders != key.senders)
+            .map(|senders| FlowKey { senders, ..key.clone() });
+        let waiting = other_keys
+            .filter_map(|other| self.flows.get(&other))
+            .flat_map(|flow| flow.waiting.keys().copied());
+        for id in waiting
+            .filter(|id| self.requests[id].client == client)
+            .collect::<Vec<Id>>()
+        {
+            self.move_request(id, key);
+        }
+    }
+
+    fn move_request(&mut self, id: Id, key: &FlowKey) {
+        let request = self.forget(id).expect("the request is open");
+        self.remember(
+            id,
+            Request {
+                flow: key.clone(),
+                ..request
+            },
+        );
+    }
+
     /// One client's writes to a page keep their order.
     fn find_earlier_write(&self, key: &FlowKey, id: Id) -> Option<Id> {
         let client = self.requests[&id].client;
@@ -217,10 +248,8 @@ impl Scheduler {
             ..key.clone()
         };
         for id in suspects.map(|(id, _)| *id).collect::<Vec<Id>>() {
-            let mut request = self.forget(id).expect("the request is open");
-            self.remember_costly(request.client, &key);
-            request.flow = apart.clone();
-            self.remember(id, request);
+            self.remember_costly(self.requests[&id].client, &key);
+            self.move_request(id, &apart);
         }
     }
 

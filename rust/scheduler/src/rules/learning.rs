@@ -158,7 +158,8 @@ impl Scheduler {
             if request.run.is_some() {
                 self.tally.current(now_s).add(&key.page, request.client, open);
             }
-            let (run, is_expired) = (request.run, now_s >= request.deadline_s);
+            let run = request.run;
+            let is_expired = self.is_expired(now_s, request);
             if !request.is_late && self.measure_delay_s(now_s, request) > PATIENCE_S {
                 self.request_mut(id).is_late = true;
                 self.tally.current(now_s).late += 1;

@@ -239,6 +239,22 @@ fn a_write_that_hangs_at_its_usual_rate_gets_no_more_slots() {
     check(0.99, [case]);
 }
 
+#[test]
+fn a_batch_of_long_writes_on_an_idle_site_runs_at_once() {
+    let batch = Traffic {
+        method: "POST",
+        spread: 0.0,
+        ..programs("/summarize", 22.0, 30, 1)
+    };
+    let site = Site {
+        traffic: vec![batch],
+        lasts_s: 26.0,
+        ..small_shop(ASYNC)
+    };
+    let world = World::run(&site, 1, true);
+    assert!(world.visits[..30].iter().all(|visit| visit.took_s < 25.0));
+}
+
 /// `SEEDS=1000..1200` draws other sites.
 #[test]
 fn generated_sites_reach_their_figures() {

@@ -27,23 +27,25 @@ fn wait_for_verdict(scheduler: &mut Scheduler, mut now_s: f64) -> (f64, Id, Verd
     }
 }
 
-/// Returns the order in which five requests of one client start after a long wait.
-fn order_after_wait(method: &str) -> Vec<usize> {
+/// Returns the order in which so many requests of one client start after a long wait.
+fn order_after_wait(method: &str, count: usize) -> Vec<usize> {
     let mut scheduler = Scheduler::default();
     scheduler.hold(0.0, 3.0);
-    let ids: Vec<Id> = (0..5).map(|_| scheduler.arrive(0.0, &arrival(method, 1))).collect();
+    let ids: Vec<Id> = (0..count).map(|_| scheduler.arrive(0.0, &arrival(method, 1))).collect();
     let start_next = |_| {
         let (now_s, id, _) = wait_for_verdict(&mut scheduler, 3.0);
         scheduler.end(now_s, id);
         ids.iter().position(|known| *known == id).unwrap()
     };
-    (0..5).map(start_next).collect()
+    (0..count).map(start_next).collect()
 }
 
 #[test]
 fn the_newest_read_goes_first_but_the_writes_of_a_client_keep_their_order() {
-    assert_eq!(order_after_wait("GET"), [4, 3, 2, 1, 0]);
-    assert_eq!(order_after_wait("PUT"), [0, 1, 2, 3, 4]);
+    assert_eq!(order_after_wait("GET", 5), [4, 3, 2, 1, 0]);
+    assert_eq!(order_after_wait("PUT", 5), [0, 1, 2, 3, 4]);
+    // From its seventh request on, the client has a flow of its own.
+    assert_eq!(order_after_wait("PUT", 10), Vec::from_iter(0..10));
 }
 
 #[test]
