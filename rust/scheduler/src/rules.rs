@@ -329,7 +329,11 @@ impl Scheduler {
 
     /// Whether a waiting request could no longer finish before HAProxy gives up.
     fn is_expired(&self, now_s: f64, request: &Request) -> bool {
-        let usual_s = self.flows[&request.flow].usual.mean_s().unwrap_or_default();
+        let flow = &self.flows[&request.flow];
+        let mut usual_s = flow.usual.mean_s().unwrap_or_default();
+        if flow.has_slowed_down() && !self.capacity.is_congested() {
+            usual_s = usual_s.max(flow.expected_duration_s());
+        }
         now_s - request.arrived_s >= (request.longest_wait_s - usual_s).max(request.longest_wait_s / 10.0)
     }
 

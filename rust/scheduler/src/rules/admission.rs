@@ -18,6 +18,8 @@ const MOST_ACTIVE_FLOWS: usize = 128;
 /// A client with so many open requests is no visitor of a page that has become stuck.
 const SUSPECT_CLIENT_REQUESTS: usize = 3;
 const BLIND_STEP: usize = 2;
+/// The requests of a page that takes longer can't wait for the next end.
+const RARE_ENDS_S: f64 = 8.0;
 const ASSURED_SLOTS: usize = 8;
 /// A quick page is assured of the slots for this much of its work.
 const ASSURED_S: f64 = 0.6;
@@ -173,8 +175,12 @@ impl Scheduler {
         let free = limit.get().saturating_sub(load - excess).min(room);
         let takes_last_thread = running > 0 && room == 1;
         // A higher load than is known to be safe is tried just before requests end.  If the threads run out, visitors
-        // then wait only for a moment.  If no end can be foreseen, the steps are small.
-        let step = if flow.is_unproven() { BLIND_STEP } else { 0 };
+        // then wait only for a moment.  If no end is in sight, the steps are small.
+        let is_modest = flow.usual_duration_s() > Some(RARE_ENDS_S)
+            && flow.has_short_queue()
+            && !flow.is_flooded(now_s)
+            && !limit.is_measured(now_s);
+        let step = if flow.is_unproven() || is_modest { BLIND_STEP } else { 0 };
         let is_safe = running == 0 || load - survey.ending < limit.safe_load() + step || self.is_alone(now_s, flow);
         running < RUNNING_PER_FREE_SLOT * free && is_safe && !takes_last_thread
     }

@@ -217,7 +217,16 @@ impl Flow {
         self.waiting.values().next().map_or(0.0, |arrived_s| now_s - arrived_s)
     }
 
-    pub fn has_growing_queue(&self, now_s: f64) -> bool {
+    /// A short queue can be served with little risk.  A flood could not be served anyway.
+    pub fn has_short_queue(&self) -> bool {
+        2 * self.waiting.len() <= 3 * self.running.len()
+    }
+
+    pub fn is_flooded(&self, now_s: f64) -> bool {
+        self.has_growing_queue(now_s) && now_s - self.last_arrival_s < 1.0
+    }
+
+    fn has_growing_queue(&self, now_s: f64) -> bool {
         self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s)
     }
 

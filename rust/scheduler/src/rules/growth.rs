@@ -50,16 +50,16 @@ impl Scheduler {
         if is_unmeasured && flow.class() == Class::Slow && running < limit.safe_peak() {
             return slots.max(RAMP_PER_S);
         }
-        // A short queue can be served with little risk.  A flood could not be served anyway.
-        let is_short = 2 * flow.waiting.len() <= 3 * flow.running.len();
-        let is_flooded = flow.has_growing_queue(now_s) && now_s - flow.last_arrival_s < 1.0;
-        let boost = if is_short && !is_flooded { 3.0 } else { 1.0 };
+        let is_short = flow.has_short_queue();
+        let is_flooded = flow.is_flooded(now_s);
+        let is_modest = is_short && !is_flooded;
+        let boost = if is_modest { 3.0 } else { 1.0 };
         let is_alone = self.is_alone(now_s, flow);
         if !flow.is_unproven() {
             if is_alone && is_unmeasured && flow.is_long_running() && slots < ALONE_LIMIT {
                 return RAMP_PER_S;
             }
-            let may_hurry = flow.expected_duration_s() <= PATIENCE_S || (is_short && !is_flooded);
+            let may_hurry = flow.expected_duration_s() <= PATIENCE_S || is_modest;
             if may_hurry && is_unmeasured && flow.class() == Class::Slow && !is_alone {
                 // `has_slow_room` keeps this safe.
                 return HURRIED_DOUBLINGS * slots / flow.expected_duration_s().max(1.0);
@@ -75,10 +75,15 @@ impl Scheduler {
         // It takes a second to see whether a queue grows.  With a long queue, the first answers may soon tell more.
         let is_watched_enough = flow.waited_s(now_s) >= 1.0 && (is_short || flow.expected_duration_s() >= 5.0);
         let ramp_until = if is_alone { ALONE_LIMIT } else { FIRST_LIMIT };
+        let is_hanging = flow.is_usually_quick() && now_s - flow.last_in_time_s > PATIENCE_S;
+        // Its responses begin at once and then last, as downloads do.
+        let is_streaming = !flow.has_no_answer()
+            && flow.last_prompt_s >= flow.running.values().next_back().copied().unwrap_or_default();
         match () {
             // A GET that does not end may be a long poll, but a write hangs.
-            () if key.is_write() && slots >= FIRST_LIMIT && (flow.has_slowed_down() || !is_alone) => 0.0,
+            () if key.is_write() && is_hanging && slots >= FIRST_LIMIT => 0.0,
             () if is_unmeasured && slots < ramp_until => RAMP_PER_S,
+            () if is_unmeasured && is_streaming && is_modest => RAMP_PER_S,
             () if is_flooded || !is_watched_enough => 0.0,
             () => boost * slots / (UNPROVEN_DOUBLING * flow.expected_duration_s().max(2.0)),
         }

@@ -255,6 +255,25 @@ fn a_batch_of_long_writes_on_an_idle_site_runs_at_once() {
     assert!(world.visits[..30].iter().all(|visit| visit.took_s < 25.0));
 }
 
+#[test]
+fn long_writes_get_their_slots_beside_other_pages() {
+    let mut site = small_shop(GUNICORN);
+    site.lasts_s = 130.0;
+    site.traffic.push(Traffic {
+        method: "POST",
+        spread: 0.3,
+        from_s: TROUBLE_S,
+        ..visitors("/ask", 20.0, 1.0)
+    });
+    let world = World::run(&site, 1, true);
+    let longest_wait_s = world
+        .select(3..4, 0.0)
+        .iter()
+        .map(|visit| visit.took_s - visit.needs_s)
+        .fold(0.0, f64::max);
+    assert!(longest_wait_s < 3.0, "{longest_wait_s}");
+}
+
 /// `SEEDS=1000..1200` draws other sites.
 #[test]
 fn generated_sites_reach_their_figures() {
