@@ -60,7 +60,7 @@ _CODES: Final[Mapping[PreventiveCheck, str]] = {
     PreventiveCheck(
         "flightmode entry", "It shows each entry's state, its DNS records and its certificate."
     ): "742 750 751 752 753 754 755 756 757",
-    PreventiveCheck("flightmode logs --access", "It shows who asks for which page, and how long that takes."): "762",
+    PreventiveCheck("flightmode logs --access", "It shows who asks for each page, and how long it takes."): "762 763",
     PreventiveCheck("flightmode jobs", "It shows each job's last runs, and the next."): "770 771 772 773",
     PreventiveCheck("flightmode status", "It shows the cache's servers and Sentinels."): "780 781 782 783 784 857",
     PreventiveCheck(
