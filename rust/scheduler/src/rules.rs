@@ -114,6 +114,8 @@ pub struct Scheduler {
     heaviest: Option<FlowKey>,
     others_voted_s: Option<f64>,
     quick_voted_s: Option<f64>,
+    /// The time of a recent answer of a flow other than the heaviest, and the usual time of the quickest such flow.
+    lightest_answer: Option<(f64, f64)>,
     last_id: Id,
     waiting: usize,
     most_running: usize,
@@ -238,9 +240,16 @@ impl Scheduler {
         }) = request.run
         {
             self.capacity.slow_ends += usize::from(!self.flows[&request.flow].is_usually_quick());
-            let is_heaviest = self.heaviest.as_ref() == Some(&request.flow);
-            self.flow_mut(&request.flow)
-                .note_end(now_s, now_s - started_s, now_s - answered_s, is_heaviest);
+            // While all pages are overdue, one that used to be quick is a victim like the others.
+            let is_victim = self.flows[&request.flow].was_quick && !self.capacity.is_calm(now_s);
+            let is_heaviest = !is_victim && self.heaviest.as_ref() == Some(&request.flow);
+            let outweighs_others = !is_victim && self.outweighs_others(now_s, &request.flow);
+            let flow = self.flow_mut(&request.flow);
+            flow.note_end(now_s, now_s - started_s, now_s - answered_s, is_heaviest);
+            if outweighs_others && flow.waiting.len() > 2 * flow.running.len() + 2 {
+                // A flood of short but costly requests needs a limit that doesn't count its victims.
+                flow.count_as_slow();
+            }
             self.tally.current(now_s).answers_while_queued += u64::from(self.waiting > 0);
         }
         self.dispatch(now_s);
@@ -264,7 +273,7 @@ impl Scheduler {
         self.heaviest = weights
             .max_by(|left, right| left.1.total_cmp(&right.1))
             .map(|(key, _)| key.clone());
-        self.set_suspects_apart();
+        self.set_suspects_apart(now_s);
         let has_overdue = self.check_open_requests(now_s, elapsed_s);
         let is_quiet = self.is_quiet(now_s);
         self.capacity.limits[Class::Slow].note_quiet(is_quiet);

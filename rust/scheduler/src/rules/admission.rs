@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::capacity::Load;
 use super::flow::{Flow, FlowKey, SLOW_S, Senders};
 use super::limit::{ByClass, CLASSES, Class};
-use super::{Id, MOST_REMEMBERED, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Request, Run, Scheduler, Verdict};
+use super::{Id, MOST_REMEMBERED, PATIENCE_S, RAMP_PER_S, RUNNING_PER_FREE_SLOT, Request, Run, Scheduler, Verdict};
 
 /// A browser opens up to six connections.
 const BUSY_CLIENT_REQUESTS: usize = 6;
@@ -181,7 +181,13 @@ impl Scheduler {
             && !flow.is_flooded(now_s)
             && !limit.is_measured(now_s);
         let step = if flow.is_unproven() || is_modest { BLIND_STEP } else { 0 };
-        let is_safe = running == 0 || load - survey.ending < limit.safe_load() + step || self.is_alone(now_s, flow);
+        // A server may have only two workers, so an unknown page begins with what is proven.
+        let safe_load = if flow.has_no_answer() && (limit.proven_load() as f64) < FIRST_SLOTS {
+            limit.proven_load()
+        } else {
+            limit.safe_load()
+        };
+        let is_safe = running == 0 || load - survey.ending < safe_load + step || self.is_alone(now_s, flow);
         running < RUNNING_PER_FREE_SLOT * free && is_safe && !takes_last_thread
     }
 
@@ -235,7 +241,7 @@ impl Scheduler {
     }
 
     /// If a quick page has become slow and holds the most slots, moves its busier clients to a flow of their own.
-    pub(super) fn set_suspects_apart(&mut self) {
+    pub(super) fn set_suspects_apart(&mut self, now_s: f64) {
         let Some(key) = self
             .heaviest
             .clone()
@@ -243,7 +249,13 @@ impl Scheduler {
         else {
             return;
         };
-        if !self.flows[&key].has_slowed_down() || self.capacity.is_congested() {
+        // In a crowd or a stall, other pages wait too.
+        let is_only_queue = self.flows[&key].waiting.len() * 10 >= self.waiting * 9;
+        if !self.flows[&key].has_slowed_down()
+            || !is_only_queue
+            || !self.outweighs_others(now_s, &key)
+            || self.capacity.is_congested()
+        {
             return;
         }
         let is_suspect =
@@ -257,6 +269,15 @@ impl Scheduler {
             self.remember_costly(self.requests[&id].client, &key);
             self.move_request(id, &apart);
         }
+    }
+
+    /// Whether this flow holds the most slots, and far longer than another page that was just answered.
+    pub(super) fn outweighs_others(&self, now_s: f64, key: &FlowKey) -> bool {
+        let is_lighter = |(answered_s, took_s): (f64, f64)| {
+            now_s - answered_s < PATIENCE_S
+                && 2.0 * LIGHT_FACTOR * took_s.max(0.02) < self.flows[key].expected_duration_s()
+        };
+        self.heaviest.as_ref() == Some(key) && self.lightest_answer.is_some_and(is_lighter)
     }
 
     fn remember_costly(&mut self, client: IpAddr, key: &FlowKey) {

@@ -84,7 +84,11 @@ impl Capacity {
     /// reverted.  Otherwise slowly.
     pub fn weigh_answer(&mut self, now_s: f64, started_s: f64, load: Load, is_overdue: bool, is_voter: bool) -> Trust {
         let silent_s = now_s - std::mem::replace(&mut self.last_answer_s, now_s);
-        if is_overdue && silent_s > SILENCE_S && self.last_in_time_s > self.resumed_s {
+        if now_s - started_s > SILENCE_S
+            && silent_s > SILENCE_S
+            && (is_overdue || self.is_congested())
+            && self.last_in_time_s > self.resumed_s
+        {
             self.resumed_s = now_s;
         }
         let took_s = now_s - started_s;
@@ -98,7 +102,8 @@ impl Capacity {
         let is_light = |class| !load.has_queue[class] || self.limits[class].is_light(now_s, load.running[class]);
         let are_others_in_time =
             !is_voter && self.last_overdue_s < started_s - VOTE_WINDOW_S && self.last_in_time_s > started_s;
-        let is_page_slower = is_overdue && (are_others_in_time || CLASSES.into_iter().all(is_harmless));
+        let is_page_slower =
+            is_overdue && (are_others_in_time || (CLASSES.into_iter().all(is_harmless) && took_s > load.work_s));
         match () {
             () if is_overdue && started_s < self.resumed_s => Trust::Untrusted,
             () if is_page_slower || self.is_blameless(now_s) => Trust::Full,
@@ -109,6 +114,10 @@ impl Capacity {
 
     pub fn is_blameless(&self, now_s: f64) -> bool {
         now_s < self.blameless_until_s
+    }
+
+    pub fn is_calm(&self, now_s: f64) -> bool {
+        !self.is_congested() && now_s - self.last_overdue_s > VOTE_WINDOW_S
     }
 
     pub fn is_congested(&self) -> bool {

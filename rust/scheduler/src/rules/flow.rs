@@ -88,7 +88,7 @@ pub struct Flow {
     age_s: f64,
     is_stuck: bool,
     /// Whether it has ever been known as a quick page.
-    was_quick: bool,
+    pub was_quick: bool,
     /// None until the first response has ended.
     usual_class: Option<Class>,
 }
@@ -138,6 +138,10 @@ impl Flow {
             Class::Quick
         });
         self.was_quick |= self.is_usually_quick() && !self.usual.has_few_samples();
+    }
+
+    pub fn count_as_slow(&mut self) {
+        self.usual_class = Some(Class::Slow);
     }
 
     pub fn usual_duration_s(&self) -> Option<f64> {

@@ -52,6 +52,13 @@ impl Scheduler {
                 .note_delay(now_s, run.started_s, run.load, delay_s, slowest_s);
         }
         self.note_cost(&key, client, run, took_s);
+        let usual_s = self.flows[&key].usual.mean_s().unwrap_or(took_s);
+        let is_lightest = self
+            .lightest_answer
+            .is_none_or(|(answered_s, lightest_s)| usual_s <= lightest_s || now_s - answered_s > PATIENCE_S / 2.0);
+        if is_lightest && self.heaviest.as_ref() != Some(&key) {
+            self.lightest_answer = Some((now_s, usual_s));
+        }
         if took_s <= PATIENCE_S {
             self.timely_answers.add(now_s, 1.0);
         }
@@ -83,7 +90,8 @@ impl Scheduler {
             .capacity
             .weigh_answer(now_s, run.started_s, load, is_overdue, is_voter);
         // The shortest requests end first, so a new page must learn from the longer ones too.
-        let is_early = self.flows[key].usual.is_rough() && load.total() <= FIRST_LIMIT as usize && took_s <= PATIENCE_S;
+        let is_early =
+            self.flows[key].usual.is_rough(now_s) && load.total() <= FIRST_LIMIT as usize && took_s <= PATIENCE_S;
         if self.is_quiet(now_s) && self.is_slow_by_itself(now_s, key) {
             trust = Trust::Full;
         } else if trust == Trust::Untrusted && is_early {

@@ -165,6 +165,10 @@ impl Limit {
         self.is_measured(now_s) && self.requests <= self.lowest && load as f64 <= self.lowest
     }
 
+    pub fn proven_load(&self) -> usize {
+        self.proven.get().max(self.safe_peak)
+    }
+
     /// Returns how many requests may stay for long: the application is known to have a thread beside them.
     pub fn safe_load(&self) -> usize {
         let assumed = if self.episode.is_some() && self.lowest < FIRST_LIMIT {

@@ -6,6 +6,7 @@ const LEAST_DELAY_S: f64 = 0.15;
 const FIRST_SAMPLES: u32 = 8;
 /// The estimate follows a change within about this time, so an overload does not become the norm.
 const MEMORY_S: f64 = 60.0;
+const ROUGH_S: f64 = 3.0;
 const FAST_GAIN: f64 = 0.125;
 
 /// How far an answer that took longer than usual can be believed.
@@ -25,6 +26,7 @@ pub struct UsualTime {
     mean_s: f64,
     deviation_s: f64,
     samples: u32,
+    first_sampled_s: f64,
     sampled_s: f64,
     was_overdue: bool,
 }
@@ -34,8 +36,8 @@ impl UsualTime {
         self.samples < FIRST_SAMPLES
     }
 
-    pub fn is_rough(&self) -> bool {
-        self.samples < 4 * FIRST_SAMPLES
+    pub fn is_rough(&self, now_s: f64) -> bool {
+        self.samples < 4 * FIRST_SAMPLES && now_s - self.first_sampled_s < ROUGH_S
     }
 
     pub fn mean_s(&self) -> Option<f64> {
@@ -58,6 +60,7 @@ impl UsualTime {
         let Some(overdue_after_s) = self.overdue_after_s() else {
             self.mean_s = took_s;
             self.samples = 1;
+            self.first_sampled_s = now_s;
             return;
         };
         let is_overdue = took_s > overdue_after_s;

@@ -68,7 +68,7 @@ fn a_page_that_hangs_leaves_threads_for_the_others() {
 
 #[test]
 fn two_workers_recover_from_the_first_requests_of_a_flood() {
-    check(0.65, floods(SYNC));
+    check(0.7, floods(SYNC));
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn a_site_whose_pages_all_become_slow_gets_its_slots_back() {
             ..shop(ASYNC, 0.05, per_s, 0.3)
         },
     };
-    check(0.85, [0.5, 1.5, 5.0, 20.0].map(slowed));
+    check(0.9, [0.5, 1.5, 5.0, 20.0].map(slowed));
 }
 
 #[test]

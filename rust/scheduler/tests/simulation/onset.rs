@@ -9,7 +9,10 @@ use crate::world::{Server, Site, Traffic};
 fn blocking_shop(server: Server, capacity_per_s: f64, share: f64) -> Site {
     let block_s = server.processes as f64 / capacity_per_s;
     let mut site = shop(server, 0.3 * block_s, share * capacity_per_s, 0.25);
-    site.traffic.iter_mut().for_each(|traffic| traffic.block_s = block_s);
+    for traffic in &mut site.traffic {
+        traffic.block_s = block_s;
+        traffic.addresses = 200;
+    }
     site.lasts_s = TROUBLE_S + 17.0;
     site
 }

@@ -43,7 +43,7 @@ pub struct Server {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Senders {
-    /// Each comes from a new address, whatever has happened to the others.
+    /// Each comes whatever has happened to the others.
     Visitors { per_s: f64 },
     /// Each asks again when it has its answer.
     Programs { count: usize, addresses: u32 },
@@ -55,6 +55,8 @@ pub struct Traffic {
     /// `{slug}` stands for a random word.
     pub path: &'static str,
     pub senders: Senders,
+    /// How many addresses its visitors have.
+    pub addresses: u32,
     pub sleep_s: f64,
     pub cpu_s: f64,
     /// After its sleep, a request has its process to itself for this long, as in an event loop.
@@ -74,6 +76,7 @@ impl Traffic {
             method: "GET",
             path,
             senders,
+            addresses: u32::MAX,
             sleep_s,
             cpu_s: 0.0,
             block_s: 0.0,
@@ -174,7 +177,7 @@ impl<'a> World<'a> {
     fn let_arrive(&mut self, number: usize) -> f64 {
         match self.site.traffic[number].senders {
             Senders::Visitors { per_s } => {
-                let address = self.random.next() as u32;
+                let address = self.random.next() as u32 % self.site.traffic[number].addresses;
                 self.send(number, address, 0);
                 self.random.exponential() / per_s
             }
