@@ -110,6 +110,9 @@ pub struct Scheduler {
     arrivals: FadingSum,
     /// The answers within `PATIENCE_S`.
     timely_answers: FadingSum<30>,
+    answers: FadingSum,
+    /// The rate of answers when no request last waited.
+    calm_per_s: f64,
     /// It may only be slow itself, so it votes only while it is alone.
     heaviest: Option<FlowKey>,
     others_voted_s: Option<f64>,

@@ -160,7 +160,15 @@ impl Capacity {
     /// Takes the answer of a request that has voted overdue.
     ///
     /// `slowest_s` is how long a request of the slowest flow takes.
-    pub fn note_delay(&mut self, now_s: f64, started_s: f64, load: Load, delay_s: f64, slowest_s: f64) {
+    pub fn note_delay(
+        &mut self,
+        now_s: f64,
+        started_s: f64,
+        load: Load,
+        delay_s: f64,
+        slowest_s: f64,
+        may_have_queued: bool,
+    ) {
         let slow = &mut self.limits[Class::Slow];
         let slow_load = load.running[Class::Slow];
         let may_be_slow_ones = slow.may_cause_delay(slow_load, load.has_queue[Class::Slow]);
@@ -181,7 +189,8 @@ impl Capacity {
         } else {
             Class::Quick
         };
-        if self.limits[class].note_delay(started_s, load.total(), delay_s) {
+
+        if self.limits[class].note_delay(started_s, load.total(), delay_s, may_have_queued) {
             self.blameless_until_s = self.blameless_until_s.max(now_s + VOTE_WINDOW_S);
         }
     }

@@ -27,6 +27,10 @@ impl Scheduler {
         run.answered_s = Some(now_s);
         let (key, client, run) = (key.clone(), *client, *run);
         let took_s = now_s - run.started_s;
+        self.answers.add(now_s, 1.0);
+        if self.waiting == 0 {
+            self.calm_per_s = self.answers.per_s(now_s);
+        }
         let usual = &self.flows[&key].usual;
         let delay_s = took_s - usual.mean_s().unwrap_or(took_s);
         let is_overdue = usual.overdue_after_s().map(|overdue_after_s| took_s > overdue_after_s);
@@ -48,8 +52,10 @@ impl Scheduler {
             let slowest_s = slow_flows
                 .map(|flow| flow.usual_duration_s().unwrap_or(f64::INFINITY))
                 .fold(0.0, f64::max);
+            // One of a server's processes can have a queue even at a low load.
+            let may_have_queued = delay_s < run.load.work_s / 2.0 && self.keeps_throughput(now_s);
             self.capacity
-                .note_delay(now_s, run.started_s, run.load, delay_s, slowest_s);
+                .note_delay(now_s, run.started_s, run.load, delay_s, slowest_s, may_have_queued);
         }
         self.note_cost(&key, client, run, took_s);
         let usual_s = self.flows[&key].usual.mean_s().unwrap_or(took_s);
@@ -94,8 +100,14 @@ impl Scheduler {
             self.flows[key].usual.is_rough(now_s) && load.total() <= FIRST_LIMIT as usize && took_s <= PATIENCE_S;
         if self.is_quiet(now_s) && self.is_slow_by_itself(now_s, key) {
             trust = Trust::Full;
-        } else if trust == Trust::Untrusted && is_early {
+        } else if trust == Trust::Untrusted && (is_early || (self.is_throttled(now_s, key) && took_s <= PATIENCE_S)) {
             trust = Trust::Partial;
+        }
+        let flow = &self.flows[key];
+        let is_crowded = flow.waited_s(now_s) > PATIENCE_S && flow.was_quick && took_s <= PATIENCE_S;
+        if is_crowded && self.keeps_throughput(now_s) && !self.capacity.is_blameless(now_s) {
+            // Otherwise the delays of a crowd that stays would become the norm, step by step.
+            return;
         }
         let starts_anew =
             trust == Trust::Full && is_overdue && took_s > PATIENCE_S && self.capacity.is_blameless(now_s);
@@ -104,6 +116,15 @@ impl Scheduler {
             flow.usual = UsualTime::default();
         }
         flow.usual.learn(now_s, took_s, trust);
+    }
+
+    /// In a crowd, the application answers more than before.  If it answers less, its pages have become slower.
+    fn keeps_throughput(&self, now_s: f64) -> bool {
+        self.answers.per_s(now_s) >= self.calm_per_s
+    }
+
+    fn is_throttled(&self, now_s: f64, key: &FlowKey) -> bool {
+        self.flows[key].waited_s(now_s) > PATIENCE_S && !self.keeps_throughput(now_s)
     }
 
     /// Returns the running requests that may be to blame if the next one is overdue.

@@ -271,7 +271,7 @@ impl Limit {
     }
 
     /// Takes the delay of an overdue answer.  Returns true if the cuts have proved useless, and are taken back.
-    pub fn note_delay(&mut self, started_s: f64, total_load: usize, delay_s: f64) -> bool {
+    pub fn note_delay(&mut self, started_s: f64, total_load: usize, delay_s: f64, may_have_queued: bool) -> bool {
         let Some(episode) = self
             .episode
             .as_mut()
@@ -283,7 +283,9 @@ impl Limit {
         if share > 0.8 {
             episode.delay_at_first_load.add(delay_s);
         } else if share <= LOW_LOAD && started_s > episode.began_s {
-            episode.delay_at_low_load.add(delay_s);
+            episode
+                .delay_at_low_load
+                .add(if may_have_queued { 0.0 } else { delay_s });
         }
         let both_means = episode.delay_at_first_load.get(1).zip(episode.delay_at_low_load.get(8));
         let is_useless =

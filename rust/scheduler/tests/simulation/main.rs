@@ -274,6 +274,23 @@ fn long_writes_get_their_slots_beside_other_pages() {
     assert!(longest_wait_s < 3.0, "{longest_wait_s}");
 }
 
+#[test]
+fn a_busy_site_that_becomes_a_little_slower_is_not_taken_for_crowded() {
+    let slowed = |(page_s, more_s)| Case {
+        name: format!("pages of {page_s} s take {more_s} s longer"),
+        figure: Figure::Rise,
+        site: Site {
+            slowdown_s: (30.0, more_s),
+            lasts_s: 200.0,
+            ..shop(ASYNC, page_s, 40.0, 0.3)
+        },
+    };
+    check(
+        0.9,
+        [(0.05, 0.25), (0.1, 0.4), (0.3, 0.3), (0.3, 0.6), (0.4, 1.0)].map(slowed),
+    );
+}
+
 /// `SEEDS=1000..1200` draws other sites.
 #[test]
 fn generated_sites_reach_their_figures() {

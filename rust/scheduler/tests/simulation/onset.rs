@@ -108,6 +108,16 @@ fn a_crowd_and_a_stall_leave_blocking_pages_their_capacity() {
 }
 
 #[test]
+fn a_crowd_that_stays_does_not_become_the_norm() {
+    let lasting = |server| {
+        let mut case = crowd(server, 1.5);
+        case.site.lasts_s = 600.0;
+        case
+    };
+    check(0.85, [GUNICORN, POOLED].map(lasting));
+}
+
+#[test]
 fn a_healthy_site_can_grow_at_once() {
     let client = visitors("/api", 1.0, 30.0);
     check(
