@@ -4,8 +4,8 @@
 //! 2. It starts if the limit of its flow's class has room (`limit.rs`).  One slow flow gets about 4/5 of it.
 //! 3. Of the flows that wait, the one with the fewest running requests goes first (`admission.rs`).
 //! 4. A request holds its slot until its response has ended.
-//! 5. Each answer is compared with its flow's `usual_time.rs`, (`learning.rs`), and the limits fall (`capacity.rs`) or
-//!    rise (`growth.rs`).
+//! 5. Each answer is compared with its flow's usual time (`learning.rs`, `usual_time.rs`), and the limits fall
+//!    (`capacity.rs`) or rise (`growth.rs`).
 //!
 //! So this is an adaptive concurrency limit, with fair queuing between flows, and LIFO in a standing queue.  Terms:
 //!
@@ -249,7 +249,7 @@ impl Scheduler {
             let outweighs_others = !is_victim && self.outweighs_others(now_s, &request.flow);
             let flow = self.flow_mut(&request.flow);
             flow.note_end(now_s, now_s - started_s, now_s - answered_s, is_heaviest);
-            if outweighs_others && flow.waiting.len() > 2 * flow.running.len() + 2 {
+            if outweighs_others && flow.has_long_queue() {
                 // A flood of short but costly requests needs a limit that doesn't count its victims.
                 flow.count_as_slow();
             }

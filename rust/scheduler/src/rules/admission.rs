@@ -273,9 +273,9 @@ impl Scheduler {
 
     /// Whether this flow holds the most slots, and far longer than another page that was just answered.
     pub(super) fn outweighs_others(&self, now_s: f64, key: &FlowKey) -> bool {
-        let is_lighter = |(answered_s, took_s): (f64, f64)| {
+        let is_lighter = |(answered_s, usual_s): (f64, f64)| {
             now_s - answered_s < PATIENCE_S
-                && 2.0 * LIGHT_FACTOR * took_s.max(0.02) < self.flows[key].expected_duration_s()
+                && 2.0 * LIGHT_FACTOR * usual_s.max(0.02) < self.flows[key].expected_duration_s()
         };
         self.heaviest.as_ref() == Some(key) && self.lightest_answer.is_some_and(is_lighter)
     }

@@ -1,4 +1,4 @@
-//! Learns the application's capacity from the answers that come overdue.
+//! Learns the application's capacity from the answers that are overdue.
 //!
 //! A request votes at most once: in time, or overdue.  Long-running flows and those without a usual time don't vote,
 //! and the heaviest flow only while no other does.  One slow page proves nothing, so the limits are cut only when most

@@ -130,8 +130,7 @@ impl Flow {
             SLOW_S
         };
         // A flood that was held back is quick again only for that reason.
-        let stays_slow =
-            self.usual_class == Some(Class::Slow) && !self.was_quick && self.waiting.len() > 2 * self.running.len() + 2;
+        let stays_slow = self.usual_class == Some(Class::Slow) && !self.was_quick && self.has_long_queue();
         self.usual_class = Some(if duration_s > border_s || stays_slow {
             Class::Slow
         } else {
@@ -226,6 +225,10 @@ impl Flow {
         2 * self.waiting.len() <= 3 * self.running.len()
     }
 
+    pub fn has_long_queue(&self) -> bool {
+        self.waiting.len() > 2 * self.running.len() + 2
+    }
+
     pub fn is_flooded(&self, now_s: f64) -> bool {
         self.has_growing_queue(now_s) && now_s - self.last_arrival_s < 1.0
     }
@@ -244,7 +247,7 @@ impl Flow {
 
     /// Returns the waiting request to start next.
     ///
-    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too overdue, and so would each
+    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too late, and so would each
     /// after it, whereas the newest still has a client who waits.  But a program that keeps a fixed number of requests
     /// open gets them in order, or some would never run.
     pub fn choose_next(&self, now_s: f64, senders: Senders) -> Option<Id> {
