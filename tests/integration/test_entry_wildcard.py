@@ -44,7 +44,14 @@ class Cluster:
         ]
 
     async def probe(self) -> None:
-        await asyncio.gather(*(each["entry-probes"].work(cast(Any, None)) for each in self._nodes))
+        """Probe until cancelled, and then close the duties as a steward does."""
+        duties = [each["entry-probes"] for each in self._nodes]
+        try:
+            await asyncio.gather(*(duty.work(cast(Any, None)) for duty in duties))
+        finally:
+            for duty in duties:
+                assert duty.close is not None
+                await duty.close()
 
     async def work(self) -> tuple[str, ...]:
         """Run one round of everything, and return the addresses that a customer gets."""
@@ -118,4 +125,5 @@ async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failove
                 assert {knot.lookup(each)[0] for each in domains} == {both[1:]}
             finally:
                 probing.cancel()
-                await asyncio.wait([probing])
+                with suppress(asyncio.CancelledError):
+                    await probing

@@ -2,6 +2,7 @@
 
 import ssl
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import lru_cache, partial
 from pathlib import Path
 
@@ -52,7 +53,11 @@ def build_entry_duties(config: Config, site: EntrySite, node: str, store: Store)
     shared = EntryStateCache(EntryRecords(store, config.cluster.name), clocks)
     probe = HttpsProbe(site, partial(_load_custom_ca_roots, secrets_dir))
     prober = EntryProbeDuty(node, site, site.probed_addresses, probe, shared, clocks)
-    duties = [prober.duty()]
+
+    async def close_probe() -> None:
+        probe.close()
+
+    duties = [replace(prober.duty(), close=close_probe)]
     databases = list_database_nodes(config)
     if node not in databases:
         # The other duties need a majority in etcd, and each majority has a database node.
