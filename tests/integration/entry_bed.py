@@ -24,6 +24,11 @@ from flightmode.pki import CertificateAuthority, server_context
 from flightmode.store import codec
 from tests.wait import until
 
+_WITH_TRAILER = (
+    b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: Checksum\r\nConnection: close\r\n\r\n"
+    b"2\r\nok\r\n0\r\nChecksum: 1\r\n\r\n"
+)
+
 
 class App:
     """An application that answers with its name and the headers that it got.
@@ -36,6 +41,10 @@ class App:
         self.page_takes_s = 0.0
         self.seen: list[tuple[str, str]] = []
         """The method and the path of each request, without the health checks."""
+        self.connections: list[asyncio.Transport] = []
+        """The connection of each request, without the health checks."""
+        self.drops_reused = False
+        """Whether a connection closes just as its second request arrives."""
         self.waiting: list[web.BaseRequest] = []
         """The requests for `/wait`.  One whose client has left has no `transport`."""
         self.release = asyncio.Event()
@@ -70,6 +79,16 @@ class App:
                 await self.release.wait()
             await asyncio.sleep(self.page_takes_s)
             return web.Response(status=200 if self.is_healthy else 500)
+        if transport := request.transport:
+            must_drop = self.drops_reused and transport in self.connections
+            self.connections.append(transport)
+            if must_drop:
+                transport.close()
+                return web.Response()
+            if request.path == "/trailers":
+                # aiohttp can't send any.
+                transport.write(_WITH_TRAILER)
+                transport.close()
         is_first = (request.method, request.path) not in self.seen[-3:]
         self.seen.append((request.method, request.path))
         if request.path == "/unread":

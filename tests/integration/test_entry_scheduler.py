@@ -4,11 +4,12 @@ import asyncio
 import os
 import signal
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+import psutil
 import pytest
 from yarl import URL
 
@@ -16,7 +17,7 @@ from chaos.entries import DOMAIN
 from flightmode.model.web import scheduler
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.integration.scheduler_orders import command, read_report, until_requests, until_scheduled
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 METHODS = ("GET", "POST")
 
@@ -57,6 +58,19 @@ def has_ended(pid: int) -> bool:
 
 def read_own_memory_kb(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")[2].split()[0])
+
+
+def read_unread_bytes(pid: int, port: int) -> int:
+    """Return what the kernel holds for that process's connection from this port."""
+    rows = (line.split() for line in Path(f"/proc/{pid}/net/tcp").read_text().splitlines())
+    [queues] = (row[4] for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01")
+    return int(queues.partition(":")[2], 16)
+
+
+async def count_connections_of_two_reads(bed: Bed) -> int:
+    await bed.ask("web1")
+    await bed.ask("web1")
+    return len(set(bed.apps["web1"].connections[-2:]))
 
 
 async def test_held_requests_start_when_the_hold_ends(tmp_path: Path) -> None:
@@ -149,6 +163,84 @@ async def test_the_application_gets_any_target_as_it_was_sent(tmp_path: Path) ->
             url = URL(bed.url("web1", target), encoded=True)
             async with bed.session.get(url, **connect_as_browser(bed)) as response:
                 assert (await response.json())["path"] == url.raw_path_qs
+
+
+async def test_only_reads_reuse_a_connection_and_none_is_left_behind(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        app = bed.apps["web1"]
+        await until(lambda: count_connections_of_two_reads(bed), "two reads share a connection", equals=1)
+        for _ in range(10):
+            await bed.ask("web1")
+            earlier = set(app.connections)
+            await bed.ask("web1", "/order", "POST", data=b"order")
+            assert app.connections[-1] not in earlier
+        await bed.ask("web1")
+
+        def list_states() -> list[str]:
+            ends = {connection.get_extra_info("peername") for connection in app.connections}
+            return [each.status for each in psutil.net_connections("tcp") if ends & {each.laddr, each.raddr}]
+
+        # TIME_WAIT lasts 60 s.
+        await until(list_states, "the kernel has forgotten the connections", within_s=30, equals=[])
+
+
+async def test_a_busy_connection_is_not_reused_for_long(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        app = bed.apps["web1"]
+        app.connections.clear()
+        async with asyncio.timeout(WAIT_S):
+            while len(set(app.connections)) < 3:
+                await bed.ask("web1")
+
+
+async def test_no_request_fails_if_the_application_closes_a_connection_as_it_is_reused(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        app = bed.apps["web1"]
+        app.drops_reused = True
+        app.connections.clear()
+
+        async def count_drops() -> int:
+            app.seen.clear()
+            for method in ("GET", "GET", "POST"):
+                assert (await bed.ask("web1", "/", method)).status == 200
+            assert app.seen == [("GET", "/"), ("GET", "/"), ("POST", "/")]
+            return len(app.connections) - len(set(app.connections))
+
+        await until(count_drops, "a reused connection is dropped", equals=1)
+        for _ in range(10):
+            assert await count_drops() == 1, "no more connections are reused"
+
+
+async def test_a_stalled_download_holds_a_bounded_buffer(tmp_path: Path) -> None:
+    size = 64 * 1024 * 1024
+    async with start_site(tmp_path) as bed:
+        worker = find_worker(bed)
+        before_kb = read_own_memory_kb(worker)
+        async with bed.session.get(bed.url("web1", f"/unread?bytes={size}"), **connect_as_browser(bed)) as download:
+            connection = bed.apps["web1"].connections[-1]
+            unsent: list[int] = []
+
+            def has_stalled() -> bool:
+                unsent.append(connection.get_write_buffer_size())
+                return unsent[-10:] == unsent[-1:] * 10
+
+            await until(has_stalled, "the application can send no more")
+            assert unsent[-1] > size / 2
+            assert read_own_memory_kb(worker) - before_kb < 1024
+            assert read_unread_bytes(worker, connection.get_extra_info("peername")[1]) <= 256 * 1024
+            assert len(await download.read()) == size
+
+
+async def test_announced_trailers_reach_a_client_that_accepts_them(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        entry = bed.entries["web1"]
+        port = entry.settings.site.https_port
+        reader, writer = await asyncio.open_connection(entry.address, port, ssl=bed.trust, server_hostname=DOMAIN)
+        with closing(writer):
+            writer.write(f"GET /trailers HTTP/1.1\r\nHost: {DOMAIN}\r\nTE: trailers\r\n\r\n".encode())
+            await reader.readuntil(b"\r\n\r\n")
+            assert await reader.readuntil(b"\r\n\r\n") == b"2\r\nok\r\n0\r\nchecksum: 1\r\n\r\n"
+        await writer.wait_closed()
 
 
 async def test_waiting_requests_go_to_the_other_machine_when_the_application_dies(tmp_path: Path) -> None:

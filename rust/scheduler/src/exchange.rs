@@ -3,38 +3,32 @@
 //! If the application accepts the request and then fails, the connection to HAProxy is closed without a response.
 //! HAProxy then does what it does without the scheduler: it repeats a GET, and answers anything else with 502.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::future::poll_fn;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use flightmode_scheduler::rules::{Arrival, Verdict};
 use http_body_util::{BodyExt, Either, Full};
-use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::client::conn::http1::{Builder, Connection};
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, copy_bidirectional, sink};
-use tokio::net::{TcpSocket, TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::early_answer::{Discarding, ReadToEnd};
+use crate::connections::{Body, Driver, Link, Pool};
+use crate::early_answer::ReadToEnd;
 use crate::queue::{Queue, Ticket};
 
 pub const HEADER: HeaderName = HeaderName::from_static("x-forwarded-scheduler");
-/// These are above HAProxy's own limits.
-pub const MOST_HEADERS: usize = 128;
-pub const LARGEST_HEAD_BYTES: usize = 128 * 1024;
 /// HAProxy has a body of this size complete before it sends the request.
 const SMALL_BODY_BYTES: u64 = 32 * 1024;
-const RECEIVE_BUFFER_BYTES: u32 = 128 * 1024;
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
-pub type Body = Either<Incoming, Full<Bytes>>;
-type ToApplication<S> = Connection<TokioIo<Discarding<S>>, ReadToEnd<Body>>;
 /// Takes the response.  It is closed when the client has left.
 pub type Reply = oneshot::Sender<Response<Body>>;
 
@@ -72,6 +66,7 @@ impl Route {
 
 pub struct Exchange {
     pub queue: Rc<Queue>,
+    pub pool: Rc<Pool>,
     pub return_socket: Rc<PathBuf>,
     pub route: Route,
 }
@@ -101,13 +96,25 @@ impl Exchange {
             longest_wait: self.route.longest_wait,
             must_run,
         };
-        if let Ok(Ok(app)) = timeout(CONNECT_WITHIN, connect(&self.route.app)).await {
-            return forwarder.run(app, request, reply, Some(ticket)).await;
+        // HAProxy repeats a request that has skipped the router, and that second try gets a new connection.
+        // Some servers send a body after the head of a HEAD's response, so only a GET qualifies.
+        let may_reuse = self.route.timeout.is_some() && request.method() == Method::GET;
+        if let Ok(address) = self.route.app.parse()
+            && let Ok(app) = self.pool.connect(address, may_reuse).await
+        {
+            match forwarder.run(app, request, reply, Some(ticket)).await {
+                Outcome::Reusable(app) if may_reuse => self.pool.keep(address, app),
+                Outcome::Unanswered => self.pool.pause(),
+                _ => {}
+            }
+            return;
         }
         // The application accepts no connection.  The request has not run, so HAProxy may try another machine.
         drop(ticket);
         request.headers_mut().insert(HEADER, self.route.header);
-        if let Ok(haproxy) = UnixStream::connect(&*self.return_socket).await {
+        if let Ok(stream) = UnixStream::connect(&*self.return_socket).await
+            && let Ok(haproxy) = Link::new(stream).await
+        {
             forwarder.run(haproxy, request, reply, None).await;
         }
     }
@@ -126,23 +133,6 @@ impl Exchange {
             most_running: self.route.most_running,
         }
     }
-}
-
-async fn connect(address: &str) -> std::io::Result<TcpStream> {
-    let address: SocketAddr = address.parse().map_err(std::io::Error::other)?;
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()
-    } else {
-        TcpSocket::new_v6()
-    }?;
-    // Otherwise each stalled download can fill megabytes.
-    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
-    let stream = socket.connect(address).await?;
-    // Without it, a small write can wait 40 ms for an acknowledgement.
-    stream.set_nodelay(true)?;
-    // A closed connection must not stay in TIME_WAIT, or those would fill the firewall's table of connections.
-    stream.set_zero_linger()?;
-    Ok(stream)
 }
 
 /// Reads the small body of a request that may change something.  That request must run even if its client leaves, as
@@ -171,6 +161,14 @@ pub fn build_unanswered(status: StatusCode, reason: &'static str) -> Response<Bo
     response
 }
 
+/// What has become of a request's connection.
+enum Outcome<S: AsyncRead + AsyncWrite + Unpin> {
+    Reusable(Box<Link<S>>),
+    Closed,
+    /// The other side has closed it, or has sent no HTTP.
+    Unanswered,
+}
+
 /// Forwards a request that has got its turn.
 struct Forwarder {
     upgrade: Option<OnUpgrade>,
@@ -179,36 +177,37 @@ struct Forwarder {
 }
 
 impl Forwarder {
-    async fn run<S>(self, stream: S, request: Request<Body>, mut reply: Reply, mut ticket: Option<Ticket>)
+    async fn run<S>(
+        self,
+        mut link: Box<Link<S>>,
+        request: Request<Body>,
+        mut reply: Reply,
+        mut ticket: Option<Ticket>,
+    ) -> Outcome<S>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut builder = Builder::new();
-        builder.max_headers(MOST_HEADERS).max_buf_size(LARGEST_HEAD_BYTES);
-        builder
-            .allow_spaces_after_header_name_in_responses(true)
-            .ignore_invalid_headers_in_responses(true)
-            .allow_obsolete_multiline_headers_in_responses(true);
-        let Ok((mut sender, mut connection)) = builder.handshake(TokioIo::new(Discarding(stream))).await else {
-            return;
-        };
         // A server may drop a request whose connection closes before it is read.
         let forwards_disconnect = !(self.must_run && reply.is_closed());
-        let mut response = std::pin::pin!(sender.send_request(request.map(ReadToEnd::new)));
-        drop(sender);
+        let mut response = std::pin::pin!(link.sender.send_request(request.map(ReadToEnd::new)));
         let mut is_open = true;
         let response = loop {
             tokio::select! {
                 biased;
-                _ = std::future::poll_fn(|context| connection.poll_without_shutdown(context)), if is_open => {
-                    is_open = false;
-                }
+                _ = poll_fn(|context| link.driver.poll_without_shutdown(context)), if is_open => is_open = false,
                 response = &mut response => break response,
-                () = reply.closed(), if forwards_disconnect => return self.forward_disconnect(connection, ticket).await,
-                () = std::future::ready(()), if !is_open => return,
+                () = reply.closed(), if forwards_disconnect => {
+                    self.forward_disconnect(link.driver, ticket).await;
+                    return Outcome::Closed;
+                }
+                () = std::future::ready(()), if !is_open => return Outcome::Unanswered,
             }
         };
-        let Ok(response) = response else { return };
+        let Ok(response) = response else {
+            return Outcome::Unanswered;
+        };
+        // Some servers send a body although the status forbids one.  It would pass for the next response.
+        let is_ordinary = response.status() == StatusCode::OK;
         let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if is_upgrade || is_event_stream(&response) {
             // Free the slot: a stream lasts as long as its client likes, and holds no thread of an asynchronous server.
@@ -216,13 +215,14 @@ impl Forwarder {
         }
         ticket.as_ref().inspect(|ticket| ticket.note_answer());
         let is_client_connected = reply.send(response.map(Either::Left)).is_ok();
-        if is_open {
-            // This ends with the response's body, or when HAProxy no longer takes it.
-            let _ = std::future::poll_fn(|context| connection.poll_without_shutdown(context)).await;
+        // This ends with the response's body, or when HAProxy no longer takes it.
+        if is_open && link.finish().await && is_ordinary {
+            return Outcome::Reusable(link);
         }
         if let Some(upgrade) = self.upgrade.filter(|_| is_upgrade && is_client_connected) {
-            let _ = tunnel(upgrade, connection).await;
+            let _ = tunnel(upgrade, link.driver).await;
         }
+        Outcome::Closed
     }
 
     /// Closes our half of the connection, which an asynchronous server reports as a disconnect.
@@ -230,13 +230,13 @@ impl Forwarder {
     /// A thread works on regardless, and so may a task.  So the slot is kept until the response begins, at most for
     /// `longest_wait`.  If the server closes without one, it is kept for the rest of the page's usual time, up to 5 s.
     /// Otherwise impatient clients could start any number of requests.
-    async fn forward_disconnect<S>(self, connection: ToApplication<S>, ticket: Option<Ticket>)
+    async fn forward_disconnect<S>(self, driver: Driver<S>, ticket: Option<Ticket>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let Some(ticket) = ticket else { return };
         let usual_end = sleep(ticket.note_disconnect());
-        let mut stream = connection.into_parts().io.into_inner();
+        let mut stream = driver.into_parts().io.into_inner();
         if stream.shutdown().await.is_ok() {
             match timeout(
                 self.longest_wait,
@@ -258,12 +258,12 @@ fn is_event_stream(response: &Response<Incoming>) -> bool {
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
 }
 
-async fn tunnel<S>(upgrade: OnUpgrade, connection: ToApplication<S>) -> std::io::Result<()>
+async fn tunnel<S>(upgrade: OnUpgrade, driver: Driver<S>) -> std::io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut haproxy = TokioIo::new(upgrade.await.map_err(std::io::Error::other)?);
-    let app = connection.into_parts();
+    let app = driver.into_parts();
     haproxy.write_all(&app.read_buf).await?;
     copy_bidirectional(&mut haproxy, &mut app.io.into_inner().0)
         .await

@@ -6,6 +6,7 @@
 //! - `rules` (in the library): which request starts when, without I/O
 //! - `queue`: lets a request wait for the rules' verdict
 //! - `early_answer`: saves an answer that comes before the end of an upload
+//! - `connections`: opens connections to the application, and reuses some
 //! - `exchange`: passes one request to the application, and its response back
 //! - `worker`: takes HAProxy's connections and the controller's commands
 //! - `supervisor`: holds the socket, and replaces a worker that has died or hangs
@@ -14,6 +15,7 @@
 
 #![forbid(unsafe_code)]
 
+mod connections;
 mod early_answer;
 mod exchange;
 mod queue;

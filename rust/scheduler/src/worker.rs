@@ -23,7 +23,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use crate::exchange::{Body, Exchange, HEADER, LARGEST_HEAD_BYTES, MOST_HEADERS, Route, build_unanswered};
+use crate::connections::{Body, LARGEST_HEAD_BYTES, MOST_HEADERS, Pool};
+use crate::exchange::{Exchange, HEADER, Route, build_unanswered};
 use crate::queue::Queue;
 
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -37,6 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_hours(24);
 #[derive(Clone)]
 struct Worker {
     queue: Rc<Queue>,
+    pool: Rc<Pool>,
     return_socket: Rc<PathBuf>,
     is_draining: Rc<Cell<bool>>,
     /// Each task has a copy, so the channel closes when the last one has ended.
@@ -58,11 +60,13 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
         .and_then(|text| text.parse().ok());
     let worker = Worker {
         queue: Queue::new(slow_safe_peak.unwrap_or_default()),
+        pool: Rc::default(),
         return_socket: Rc::new(run_dir.join(RETURN_SOCKET)),
         is_draining: Rc::default(),
         _task_guard: task_guard,
     };
     spawn_local(worker.queue.clone().keep_ticking());
+    spawn_local(worker.pool.clone().keep_closing());
     let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
@@ -158,6 +162,7 @@ impl Worker {
         let is_draining = self.is_draining.clone();
         let exchange = Exchange {
             queue: self.queue.clone(),
+            pool: self.pool.clone(),
             return_socket: self.return_socket.clone(),
             route,
         };

@@ -55,7 +55,8 @@ def render_direct_route(settings: EntrySettings, returns_to: str, app: str) -> s
     """Render the rules and the server of a backend whose requests have no body, and may be repeated.
 
     That backend skips the router, and may reuse connections to the scheduler.  The scheduler enforces the timeout,
-    because HAProxy 2.6 can't count its own 504 by page.
+    because HAProxy 2.6 can't count its own 504 by page.  The timeout also tells it that HAProxy repeats an unanswered
+    request, so that it may reuse a connection to the application.
     """
     route = f"{_format_route(settings.site, returns_to, app)} {round(settings.site.timeout_s * 1000)}"
     return f"""http-request set-header {HEADER} {quote_word(route)}
