@@ -24,7 +24,7 @@ class SchedulerReport:
     """The requests for this machine's application, whichever entry they have reached."""
 
     limit: int = 0
-    """How many requests may run at once.  Quick and slow ones each count with their limit, if that has been reached."""
+    """The requests that run now, or the slots for slow ones if those are more."""
     waiting: int = 0
     """The requests in the queue now."""
     requests: int = 0

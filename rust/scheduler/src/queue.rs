@@ -16,8 +16,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn new(slow_safe_peak: usize) -> Rc<Self> {
-        let scheduler = RefCell::new(Scheduler::new(slow_safe_peak));
+    pub fn new(safe_load: usize) -> Rc<Self> {
+        let scheduler = RefCell::new(Scheduler::new(safe_load));
         let began = Instant::now();
         Rc::new(Self {
             began,
@@ -50,8 +50,8 @@ impl Queue {
         self.apply(|scheduler, now_s| scheduler.hold(now_s, duration.as_secs_f64()));
     }
 
-    pub fn slow_safe_peak(&self) -> usize {
-        self.scheduler.borrow().slow_safe_peak()
+    pub fn safe_load(&self) -> usize {
+        self.scheduler.borrow().safe_load()
     }
 
     pub fn report(&self) -> Report {

@@ -1,42 +1,44 @@
 //! Decides which request starts when.  Pure: each call gets the time, in seconds since the scheduler's start.
 //!
-//! 1. A request joins a *flow* (`flow.rs`): that of its page (`pages.rs`), or one apart for a busy or costly client.
-//! 2. It starts if the limit of its flow's class has room (`limit.rs`).  One slow flow gets about 4/5 of it.
-//! 3. Of the flows that wait, the one with the fewest running requests goes first (`admission.rs`).
-//! 4. A request holds its slot until its response has ended.
-//! 5. Each answer is compared with its flow's usual time (`learning.rs`, `usual_time.rs`), and the limits fall
-//!    (`capacity.rs`) or rise (`growth.rs`).
+//! The aim is that a visitor never waits inside the application for more than a *moment*, which is 0.8 s.
 //!
-//! So this is an adaptive concurrency limit, with fair queuing between flows, and LIFO in a standing queue.  Terms:
+//! 1. A request joins a *flow* (`flow.rs`): that of its page (`pages.rs`), with heavy clients apart (`clients.rs`).
+//! 2. A quick flow may run as many requests as it has ended in the last moment.  That is its *credit*.  By Little's
+//!    law, they take no longer than a moment, whatever the server.  In a stall, the credit fades by itself.
+//! 3. Any other request takes a *slot* until its response has ended (`admission.rs`).
+//! 4. More slots are tried just before requests end, so that a mistake costs only a moment.  They stay if a quick
+//!    request, a *witness*, still gets through (`learning.rs`).
+//! 5. A request that takes clearly longer than usual is *overdue* (`usual_time.rs`).  If that happens in most flows
+//!    (`congestion.rs`), and the load can be the cause (`throughput.rs`), the credit and the slots are cut (`limit.rs`).
 //!
-//! - A *slot* is the right to run one request, and the *load* is the number of running requests.
-//! - A flow's *class* is quick or slow.  The *heaviest* flow is the one that holds the most slots for longest.
-//! - An answer is *prompt* if it comes near its flow's mean time, and otherwise *in time* or *overdue*.  Each is a
-//!   *vote* on whether the application is overloaded.  Only a delay of over `PATIENCE_S` is reported as *late*.
-//! - A *cut* lowers a limit, and an *episode* is a series of cuts.
-//!
+//! Between flows this is fair queuing, and within a standing queue it is LIFO.  `tally.rs` counts for the report, and
 //! `tests/simulation/` runs these rules against generated sites.
 
 mod admission;
-mod capacity;
+mod clients;
+mod congestion;
+mod fading_sum;
 mod flow;
-mod growth;
 mod learning;
 mod limit;
 mod pages;
 mod tally;
+mod throughput;
 mod usual_time;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::net::{IpAddr, Ipv6Addr};
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use capacity::{Capacity, Load};
-use flow::{FadingSum, Flow, FlowKey, Senders};
-use limit::{CLASSES, Class};
+use admission::Load;
+use clients::{Clients, name_client};
+use congestion::Congestion;
+
+use flow::{Credit, Flow, FlowKey};
+use limit::Limit;
 use pages::PageNames;
 pub use tally::Report;
 use tally::{Share, Tally};
+use throughput::Throughput;
 
 pub type Id = u64;
 
@@ -46,10 +48,6 @@ pub const MOST_WAITING: usize = 2048;
 pub const LONGEST_HOLD_S: f64 = 15.0;
 /// A visitor who is delayed for longer is hurt.
 const PATIENCE_S: f64 = 2.0;
-/// A slow flow may start a request while it holds fewer than this many times the free slots.  Alone, it gets 4/5.
-const RUNNING_PER_FREE_SLOT: usize = 4;
-/// Slots a second for flows of unknown duration.  Overdue answers stop that growth soon after the threads run out.
-const RAMP_PER_S: f64 = 10.0;
 /// The longest time for which a request is assumed to run on after its client has left.
 const LONGEST_REST_S: f64 = 5.0;
 const MOST_REMEMBERED: usize = 4096;
@@ -80,9 +78,14 @@ pub enum Verdict {
 struct Run {
     start_number: u64,
     started_s: f64,
+    /// The load and the total work at its start.
     load: Load,
+    earlier_work_s: f64,
     answered_s: Option<f64>,
-    has_voted_overdue: bool,
+    /// Whether it has voted as overdue.
+    has_voted: bool,
+    /// Whether other requests were answered in time just after it had become overdue.
+    is_slow_alone: bool,
 }
 
 struct Request {
@@ -95,30 +98,25 @@ struct Request {
     is_hurt: bool,
 }
 
-#[derive(Default)]
 pub struct Scheduler {
     requests: BTreeMap<Id, Request>,
     flows: BTreeMap<FlowKey, Flow>,
     /// The flows that have an open request.
     active: BTreeSet<FlowKey>,
-    open_by_client: HashMap<IpAddr, usize>,
-    costly: HashSet<(IpAddr, Rc<str>)>,
+    clients: Clients,
     pages: PageNames,
-    capacity: Capacity,
+    limit: Limit,
+    congestion: Congestion,
     tally: Tally,
     verdicts: Vec<(Id, Verdict)>,
-    arrivals: FadingSum,
-    /// The answers within `PATIENCE_S`.
-    timely_answers: FadingSum<30>,
-    answers: FadingSum,
-    /// The rate of answers when no request last waited.
-    calm_per_s: f64,
-    /// It may only be slow itself, so it votes only while it is alone.
-    heaviest: Option<FlowKey>,
-    others_voted_s: Option<f64>,
-    quick_voted_s: Option<f64>,
-    /// The time of a recent answer of a flow other than the heaviest, and the usual time of the quickest such flow.
-    lightest_answer: Option<(f64, f64)>,
+    throughput: Throughput,
+    /// When the latest request started that has voted as in time.
+    in_time_started_s: f64,
+    /// The credit of all quick flows together.
+    quick_credit: Credit,
+
+    /// When a quick request last voted.
+    witnessed_s: f64,
     last_id: Id,
     waiting: usize,
     most_running: usize,
@@ -127,17 +125,42 @@ pub struct Scheduler {
     swept_s: f64,
 }
 
+impl Default for Scheduler {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
 impl Scheduler {
-    /// `slow_safe_peak` comes from the previous worker, because it would take minutes to learn it again.
-    pub fn new(slow_safe_peak: usize) -> Self {
-        let mut scheduler = Self::default();
-        scheduler.capacity.limits[Class::Slow].restore_safe_peak(slow_safe_peak);
-        scheduler
+    /// `safe_load` comes from the previous worker, because long polls would have to wait while it is learnt again.
+    pub fn new(safe_load: usize) -> Self {
+        Self {
+            requests: BTreeMap::new(),
+            flows: BTreeMap::new(),
+            active: BTreeSet::new(),
+            clients: Clients::default(),
+            pages: PageNames::default(),
+            limit: Limit::new(safe_load),
+            congestion: Congestion::default(),
+            tally: Tally::default(),
+            verdicts: Vec::new(),
+            throughput: Throughput::default(),
+            in_time_started_s: 0.0,
+            quick_credit: Credit::default(),
+
+            witnessed_s: f64::NEG_INFINITY,
+            last_id: 0,
+            waiting: 0,
+            most_running: 0,
+            held_until_s: 0.0,
+            ticked_s: 0.0,
+            swept_s: 0.0,
+        }
     }
 
-    /// Returns the most slow requests that have run at once without harm.
-    pub fn slow_safe_peak(&self) -> usize {
-        self.capacity.limits[Class::Slow].safe_peak()
+    /// Returns how many slots can be used without harm.
+    pub fn safe_load(&self) -> usize {
+        self.limit.safe_load()
     }
 
     pub fn is_idle(&self) -> bool {
@@ -164,14 +187,15 @@ impl Scheduler {
             .pages
             .name(now_s, arrival.method, arrival.path, arrival.query)
             .into();
-        let key = self.choose_flow(page, client);
-        self.gather_writes(&key, client);
-        let flow = self.flow_mut(&key);
+        if self.clients.note_arrival(client) {
+            self.move_to_heavy_flows(client);
+        }
+        let is_heavy = self.clients.get(client).is_heavy;
+        let key = FlowKey { page, is_heavy };
+        let flow = self.open_flow(&key);
         flow.arrivals.add(now_s, 1.0);
         flow.surplus.add(now_s, 1.0);
         flow.last_arrival_s = now_s;
-        self.arrivals.add(now_s, 1.0);
-
         self.tally.current(now_s).add(
             &key.page,
             client,
@@ -190,13 +214,12 @@ impl Scheduler {
             is_late: false,
             is_hurt: false,
         };
-        self.remember(id, request);
+        self.insert(id, request);
         self.dispatch(now_s);
         if self.waiting > MOST_WAITING {
             let longest = self
-                .active
-                .iter()
-                .map(|key| &self.flows[key].waiting)
+                .active_flows()
+                .map(|(_, flow)| &flow.waiting)
                 .max_by_key(|waiting| waiting.len());
             if let Some((oldest, _)) = longest.and_then(BTreeMap::first_key_value) {
                 self.refuse(now_s, *oldest, Verdict::Refuse);
@@ -213,8 +236,8 @@ impl Scheduler {
             self.tally.current(now_s).abandoned += 1;
             self.count_as_hurt(now_s, id);
         }
-        if is_waiting {
-            self.forget(id);
+        if is_waiting && let Some(request) = self.forget(id) {
+            self.flow_mut(&request.flow).departures.add(now_s, 1.0);
         }
     }
 
@@ -227,7 +250,7 @@ impl Scheduler {
             return 0.0;
         };
         let flow = &self.flows[flow];
-        let usual_s = flow.usual.mean_s().filter(|_| !flow.is_unproven());
+        let usual_s = flow.usual.mean_s().filter(|_| !flow.has_slowed_down(now_s));
         usual_s.map_or(LONGEST_REST_S, |usual_s| {
             (run.started_s + usual_s - now_s).clamp(0.0, LONGEST_REST_S)
         })
@@ -236,22 +259,14 @@ impl Scheduler {
     /// The request is over, however it has ended.
     pub fn end(&mut self, now_s: f64, id: Id) {
         let Some(request) = self.forget(id) else { return };
-        if let Some(Run {
-            started_s,
-            answered_s: Some(answered_s),
-            ..
-        }) = request.run
+        if let Some(run) = request.run
+            && let Some(answered_s) = run.answered_s
         {
-            self.capacity.slow_ends += usize::from(!self.flows[&request.flow].is_usually_quick());
-            // While all pages are overdue, one that used to be quick is a victim like the others.
-            let is_victim = self.flows[&request.flow].was_quick && !self.capacity.is_calm(now_s);
-            let is_heaviest = !is_victim && self.heaviest.as_ref() == Some(&request.flow);
-            let outweighs_others = !is_victim && self.outweighs_others(now_s, &request.flow);
+            let is_overloaded = self.congestion.is_overloaded(now_s);
             let flow = self.flow_mut(&request.flow);
-            flow.note_end(now_s, now_s - started_s, now_s - answered_s, is_heaviest);
-            if outweighs_others && flow.has_long_queue() {
-                // A flood of short but costly requests needs a limit that doesn't count its victims.
-                flow.count_as_slow();
+            let credit = flow.note_end(now_s, now_s - run.started_s, now_s - answered_s, is_overloaded);
+            if flow.is_quick() {
+                self.quick_credit.add(now_s, credit);
             }
             self.tally.current(now_s).answers_while_queued += u64::from(self.waiting > 0);
         }
@@ -266,43 +281,28 @@ impl Scheduler {
 
     pub fn tick(&mut self, now_s: f64) {
         let elapsed_s = now_s - std::mem::replace(&mut self.ticked_s, now_s);
-        for key in &self.active {
-            self.flows
-                .get_mut(key)
-                .expect("an active flow is kept")
-                .update_age(now_s);
+        for id in self.requests.keys().copied().collect::<Vec<Id>>() {
+            self.vote_if_overdue(now_s, id);
+            self.check_request(now_s, elapsed_s, id);
         }
-        let weights = self.active.iter().map(|key| (key, self.flows[key].weight()));
-        self.heaviest = weights
-            .max_by(|left, right| left.1.total_cmp(&right.1))
-            .map(|(key, _)| key.clone());
-        self.set_suspects_apart(now_s);
-        let has_overdue = self.check_open_requests(now_s, elapsed_s);
-        let is_quiet = self.is_quiet(now_s);
-        self.capacity.limits[Class::Slow].note_quiet(is_quiet);
-        self.capacity.count_votes(now_s, has_overdue);
-        let load = self.measure_load();
-        for class in CLASSES {
-            self.capacity.limits[class].note_load(now_s, load.running[class], load.has_queue[class]);
+        if let Some(load) = self.congestion.count_votes(now_s) {
+            self.limit.cut(now_s, load);
         }
-        if now_s >= self.held_until_s && self.waiting > 0 {
+        // A pause of the whole machine is no reason to change the limit.
+        let step_s = elapsed_s.min(2.0 * TICK_S);
+        if self.waiting > 0 && now_s >= self.held_until_s {
             self.tally.current(now_s).queued_s += elapsed_s;
-            self.grow_limits(now_s, elapsed_s.min(2.0 * TICK_S), load);
+            self.grow_limit(now_s, step_s);
+        } else if self.waiting == 0 && !self.congestion.has_delay() {
+            self.throughput.note_calm(now_s);
+            self.limit.note_calm(now_s, step_s, self.measure_load(now_s).slow);
         }
         self.dispatch(now_s);
     }
 
     pub fn report(&self, now_s: f64) -> Report {
-        let load = self.measure_load();
-        let in_use = |class: Class| {
-            let limit = &self.capacity.limits[class];
-            if load.has_queue[class] || limit.is_measured(now_s) {
-                limit.get()
-            } else {
-                load.running[class]
-            }
-        };
-        let mut limit = CLASSES.into_iter().map(in_use).sum::<usize>().max(1);
+        let running = self.requests.len() - self.waiting;
+        let mut limit = running.max(self.limit.slots());
         if self.most_running > 0 {
             limit = limit.min(self.most_running);
         }
@@ -310,15 +310,43 @@ impl Scheduler {
         if let Some(page) = &mut report.page {
             let key = FlowKey {
                 page: page.name.as_str().into(),
-                senders: Senders::Visitors,
+                is_heavy: false,
             };
-            page.has_slowed_down = self.flows.get(&key).is_some_and(Flow::has_slowed_down);
+            page.has_slowed_down = self.flows.get(&key).is_some_and(|flow| flow.has_slowed_down(now_s));
         }
         Report {
             limit,
-            running: self.requests.len() - self.waiting,
+            running,
             waiting: self.waiting,
             ..report
+        }
+    }
+
+    /// Counts an open request for the report, and refuses it if it could no longer finish before HAProxy gives up.
+    fn check_request(&mut self, now_s: f64, elapsed_s: f64, id: Id) {
+        let request = &self.requests[&id];
+        if !request.is_late && self.measure_delay_s(now_s, request) > PATIENCE_S {
+            self.request_mut(id).is_late = true;
+            self.tally.current(now_s).late += 1;
+            self.count_as_hurt(now_s, id);
+        }
+        let request = &self.requests[&id];
+        if request.run.is_some() {
+            let share = Share {
+                running_s: elapsed_s,
+                ..Share::default()
+            };
+            return self.tally.current(now_s).add(&request.flow.page, request.client, share);
+        }
+        let flow = &self.flows[&request.flow];
+        let hangs = flow.has_slowed_down(now_s) && !self.congestion.is_overloaded(now_s);
+        let needs_s = if hangs {
+            flow.expect_duration_s(now_s)
+        } else {
+            flow.usual.mean_s().unwrap_or_default()
+        };
+        if now_s - request.arrived_s >= (request.longest_wait_s - needs_s).max(request.longest_wait_s / 10.0) {
+            self.refuse(now_s, id, if hangs { Verdict::TimeOut } else { Verdict::Refuse });
         }
     }
 
@@ -330,23 +358,11 @@ impl Scheduler {
             return now_s - request.arrived_s;
         };
         let waited_s = run.started_s - request.arrived_s;
-        let overdue_after_s = self.flows[&request.flow]
-            .usual
-            .overdue_after_s()
-            .filter(|_| self.capacity.is_congested());
-        let overdue_s =
-            overdue_after_s.map_or(0.0, |after_s| run.answered_s.unwrap_or(now_s) - run.started_s - after_s);
-        waited_s + overdue_s.max(0.0)
-    }
-
-    /// Whether a waiting request could no longer finish before HAProxy gives up.
-    fn is_expired(&self, now_s: f64, request: &Request) -> bool {
-        let flow = &self.flows[&request.flow];
-        let mut usual_s = flow.usual.mean_s().unwrap_or_default();
-        if flow.has_slowed_down() && !self.capacity.is_congested() {
-            usual_s = usual_s.max(flow.expected_duration_s());
+        if !self.congestion.has_delay() {
+            return waited_s;
         }
-        now_s - request.arrived_s >= (request.longest_wait_s - usual_s).max(request.longest_wait_s / 10.0)
+        let took_s = run.answered_s.unwrap_or(now_s) - run.started_s;
+        waited_s + (took_s - self.flows[&request.flow].usual.overdue_after_s()).max(0.0)
     }
 
     fn count_as_hurt(&mut self, now_s: f64, id: Id) {
@@ -370,7 +386,38 @@ impl Scheduler {
         self.verdicts.push((id, verdict));
     }
 
-    fn remember(&mut self, id: Id, request: Request) {
+    /// All requests of a client to a page are in one flow, so that its writes can keep their order.
+    fn move_to_heavy_flows(&mut self, client: IpAddr) {
+        let own_requests = self.requests.iter().filter(|(_, request)| request.client == client);
+        for id in own_requests.map(|(id, _)| *id).collect::<Vec<Id>>() {
+            let mut request = self.remove(id).expect("the request is open");
+            request.flow.is_heavy = true;
+            self.open_flow(&request.flow);
+            self.insert(id, request);
+        }
+    }
+
+    /// Clients often become heavy in an overload, when their flow could not learn its own usual time.
+    fn open_flow(&mut self, key: &FlowKey) -> &mut Flow {
+        if !self.flows.contains_key(key) {
+            let is_delayed = self.congestion.has_delay() || self.congestion.is_overloaded(self.ticked_s);
+            let visitors = self.flows.get(&FlowKey {
+                is_heavy: false,
+                ..key.clone()
+            });
+            let flow = visitors.filter(|_| is_delayed).map_or_default(Flow::branch);
+            self.flows.insert(key.clone(), flow);
+        }
+        self.flow_mut(key)
+    }
+
+    fn forget(&mut self, id: Id) -> Option<Request> {
+        let request = self.remove(id)?;
+        self.clients.note_end(request.client, request.run.is_some());
+        Some(request)
+    }
+
+    fn insert(&mut self, id: Id, request: Request) {
         self.waiting += usize::from(request.run.is_none());
         let flow = self.flows.entry(request.flow.clone()).or_default();
         match request.run {
@@ -378,11 +425,10 @@ impl Scheduler {
             None => flow.waiting.insert(id, request.arrived_s),
         };
         self.active.insert(request.flow.clone());
-        *self.open_by_client.entry(request.client).or_default() += 1;
         self.requests.insert(id, request);
     }
 
-    fn forget(&mut self, id: Id) -> Option<Request> {
+    fn remove(&mut self, id: Id) -> Option<Request> {
         let request = self.requests.remove(&id)?;
         self.waiting -= usize::from(request.run.is_none());
         let flow = self.flow_mut(&request.flow);
@@ -390,15 +436,8 @@ impl Scheduler {
             Some(run) => flow.running.remove(&run.start_number),
             None => flow.waiting.remove(&id),
         };
-        if flow.running.is_empty() {
-            flow.reset_age();
-            if flow.waiting.is_empty() {
-                self.active.remove(&request.flow);
-            }
-        }
-        match self.open_by_client.get_mut(&request.client) {
-            Some(open) if *open > 1 => *open -= 1,
-            _ => drop(self.open_by_client.remove(&request.client)),
+        if flow.running.is_empty() && flow.waiting.is_empty() {
+            self.active.remove(&request.flow);
         }
         Some(request)
     }
@@ -407,12 +446,15 @@ impl Scheduler {
         self.swept_s = now_s;
         self.pages.forget_unused(now_s);
         let active = &self.active;
-        self.flows.retain(|key, flow| {
-            active.contains(key) || (key.senders == Senders::Visitors && now_s - flow.last_arrival_s < 24.0 * 3600.0)
-        });
+        self.flows
+            .retain(|key, flow| active.contains(key) || now_s - flow.last_arrival_s < 24.0 * 3600.0);
         if self.flows.len() > MOST_REMEMBERED + active.len() {
             self.flows.retain(|key, _| active.contains(key));
         }
+    }
+
+    fn active_flows(&self) -> impl Iterator<Item = (&FlowKey, &Flow)> {
+        self.active.iter().map(|key| (key, &self.flows[key]))
     }
 
     fn flow_mut(&mut self, key: &FlowKey) -> &mut Flow {
@@ -421,13 +463,5 @@ impl Scheduler {
 
     fn request_mut(&mut self, id: Id) -> &mut Request {
         self.requests.get_mut(&id).expect("the request is open")
-    }
-}
-
-/// An IPv6 client has a whole /64.
-fn name_client(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address @ IpAddr::V4(_) => address,
     }
 }

@@ -29,8 +29,8 @@ use crate::queue::Queue;
 
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETURN_SOCKET: &str = "scheduler-return.sock";
-/// Has `Scheduler::slow_safe_peak`, for the next worker.
-const PEAK_FILE: &str = "scheduler.peak";
+/// Has `Scheduler::safe_load`, for the next worker.
+const SAFE_LOAD_FILE: &str = "scheduler.safe-load";
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// As HAProxy's `hard-stop-after`.  One WebSocket would keep an old worker for ever.
 const DRAIN_TIMEOUT: Duration = Duration::from_hours(24);
@@ -54,12 +54,12 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
         std::process::abort();
     }));
     let (task_guard, mut all_ended) = mpsc::channel(1);
-    let peak_file = run_dir.join(PEAK_FILE);
-    let slow_safe_peak = std::fs::read_to_string(&peak_file)
+    let safe_load_file = run_dir.join(SAFE_LOAD_FILE);
+    let safe_load = std::fs::read_to_string(&safe_load_file)
         .ok()
         .and_then(|text| text.parse().ok());
     let worker = Worker {
-        queue: Queue::new(slow_safe_peak.unwrap_or_default()),
+        queue: Queue::new(safe_load.unwrap_or_default()),
         pool: Rc::default(),
         return_socket: Rc::new(run_dir.join(RETURN_SOCKET)),
         is_draining: Rc::default(),
@@ -72,7 +72,7 @@ pub async fn serve(run_dir: &Path) -> io::Result<()> {
     let listener = UnixListener::from_std(listener)?;
     tokio::select! {
         () = worker.keep_accepting(&listener) => {}
-        () = keep_saving_peak(&worker.queue, &peak_file) => {}
+        () = keep_saving_safe_load(&worker.queue, &safe_load_file) => {}
         outcome = send_heartbeats() => outcome?,
     }
     refuse_connections(listener, &worker)?;
@@ -94,13 +94,13 @@ fn refuse_connections(listener: UnixListener, worker: &Worker) -> io::Result<()>
     Ok(())
 }
 
-async fn keep_saving_peak(queue: &Queue, file: &Path) {
-    let mut saved = queue.slow_safe_peak();
+async fn keep_saving_safe_load(queue: &Queue, file: &Path) {
+    let mut saved = queue.safe_load();
     loop {
         sleep(SAVE_EVERY).await;
-        let safe_peak = queue.slow_safe_peak();
-        if safe_peak != std::mem::replace(&mut saved, safe_peak)
-            && let Err(error) = std::fs::write(file, safe_peak.to_string())
+        let safe_load = queue.safe_load();
+        if safe_load != std::mem::replace(&mut saved, safe_load)
+            && let Err(error) = std::fs::write(file, safe_load.to_string())
         {
             eprintln!("flightmode-scheduler: {}: {error}", file.display());
         }

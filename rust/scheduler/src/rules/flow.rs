@@ -1,64 +1,51 @@
 //! A flow: the requests that share one queue, and what is known of them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 
-use super::limit::Class;
+use super::fading_sum::FadingSum;
 use super::usual_time::UsualTime;
 use super::{Id, PATIENCE_S};
 
-/// A flow is slow if its requests hold a slot for longer than this.
-pub const SLOW_S: f64 = 0.5;
+/// A visitor hardly notices this wait for a thread.
+const MOMENT_MS: u32 = 800;
+pub const MOMENT_S: f64 = MOMENT_MS as f64 / 1000.0;
+/// A flow is quick if its requests usually end within this time.
+const QUICK_S: f64 = 0.75 * MOMENT_S;
+/// A flow's credit is at most this many times the requests that it has lately had running, because it may begin to hang.
+const MOST_GROWTH: f64 = 3.0;
+/// A longer queue inside an overloaded application would not keep it any busier.
+const SHORT_QUEUE_S: f64 = 0.3;
+/// With less, no request has ended for about two seconds.
+const LEAST_CREDIT: f64 = 0.1;
 /// After this wait, a growing queue serves its newest request first.
 const STANDING_QUEUE_S: f64 = 0.5;
-/// A visitor hardly notices this wait for a thread.
-const MOMENT_S: f64 = 1.0;
+
+pub type Credit = FadingSum<MOMENT_MS>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FlowKey {
     pub page: Rc<str>,
-    pub senders: Senders,
+    /// Whether it has the page's heavy clients (`clients.rs`), or its other visitors.
+    pub is_heavy: bool,
 }
 
 impl FlowKey {
+    pub fn to_heavy(&self) -> Self {
+        Self {
+            is_heavy: true,
+            ..self.clone()
+        }
+    }
+
+    pub fn path(&self) -> Option<&str> {
+        self.page.split([' ', '?']).nth(1)
+    }
+
     pub fn is_write(&self) -> bool {
         !["GET ", "HEAD ", "OPTIONS "]
             .iter()
             .any(|method| self.page.starts_with(method))
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Senders {
-    Visitors,
-    /// The clients whose last request for this page took much longer than the other visitors'.
-    Costly,
-    /// One client that has many requests open.
-    Busy(IpAddr),
-}
-
-/// A sum in which each addend fades within some seconds.
-#[derive(Clone, Copy, Default, Debug)]
-pub struct FadingSum<const WITHIN_S: u8 = 5> {
-    sum: f64,
-    added_s: f64,
-}
-
-impl<const WITHIN_S: u8> FadingSum<WITHIN_S> {
-    pub fn add(&mut self, now_s: f64, addend: f64) {
-        *self = Self {
-            sum: self.at(now_s) + addend,
-            added_s: now_s,
-        };
-    }
-
-    pub fn at(self, now_s: f64) -> f64 {
-        self.sum * ((self.added_s - now_s) / f64::from(WITHIN_S)).exp()
-    }
-
-    pub fn per_s(self, now_s: f64) -> f64 {
-        self.at(now_s) / f64::from(WITHIN_S)
     }
 }
 
@@ -69,196 +56,130 @@ pub struct Flow {
     /// When each running request started, by its place in the order of all starts.
     pub running: BTreeMap<u64, f64>,
     pub usual: UsualTime,
-    /// How long a response takes after its first byte.
-    body_s: f64,
+    /// How long a response takes after its first byte.  None until one has ended.
+    body_s: Option<f64>,
+    /// The requests that have ended in the last moment.  About as many will end in the next.
+    credit: Credit,
     pub arrivals: FadingSum,
-    pub ends: FadingSum,
-    recent_ends: FadingSum<1>,
     /// Arrivals less starts.  It stays near 0 for clients that wait for one answer before they ask again.
     pub surplus: FadingSum,
+    pub last_arrival_s: f64,
+    /// The clients that have left the queue.
+    pub departures: FadingSum,
     /// When the latest request started that was answered in time.
     pub in_time_started_s: f64,
-    pub last_in_time_s: f64,
-    pub last_arrival_s: f64,
-    /// When an answer last showed no sign of having waited inside the application.
-    pub last_prompt_s: f64,
-    /// How long the last requests have held their slots, whatever the cause.
-    held_s: f64,
-    /// The age of the median running request, at the last tick.
-    age_s: f64,
-    is_stuck: bool,
-    /// Whether it has ever been known as a quick page.
-    pub was_quick: bool,
-    /// None until the first response has ended.
-    usual_class: Option<Class>,
+    was_quick: bool,
 }
 
 impl Flow {
-    /// Returns a new flow that is taken for as quick or slow as this one, until it has an answer of its own.
+    /// Returns a new flow that has this one's usual times.
     pub fn branch(&self) -> Self {
-        let usual = if self.usual_class == Some(Class::Slow) {
-            self.usual.clone()
-        } else {
-            UsualTime::default()
-        };
         Self {
-            usual,
-            usual_class: self.usual_class,
+            usual: self.usual.as_guess(),
+            body_s: self.body_s,
             ..Self::default()
         }
     }
 
-    /// Takes the times of a response that has ended.  The delays of the heaviest flow count as its own.
-    pub fn note_end(&mut self, now_s: f64, held_s: f64, body_s: f64, is_heaviest: bool) {
-        self.ends.add(now_s, 1.0);
-        self.recent_ends.add(now_s, 1.0);
-        let gain = if self.held_s > 0.0 { 0.25 } else { 1.0 };
-        self.held_s += gain * (held_s - self.held_s);
-        self.body_s += gain * (body_s - self.body_s);
-        let usual_s = self.usual_duration_s().unwrap_or_default();
-        // The shortest requests end first, so those that still run count too.
-        let lately_s = self.expected_duration_s();
-        let duration_s = if is_heaviest && (lately_s > 4.0 * usual_s || self.usual.has_few_samples()) {
-            lately_s
+    /// Takes a response that has ended, and returns the credit that it has earned.
+    pub fn note_end(&mut self, now_s: f64, held_s: f64, body_s: f64, is_overloaded: bool) -> f64 {
+        self.body_s = Some(self.body_s.map_or(body_s, |mean_s| mean_s + (body_s - mean_s) / 4.0));
+        self.was_quick |= self.is_quick() && !self.usual.has_few_samples();
+        let longest_s = if is_overloaded {
+            MOMENT_S.min(self.cost_s() + SHORT_QUEUE_S)
         } else {
-            usual_s
+            MOMENT_S
         };
-        // A flow near the border must not change its class all the time.
-        let border_s = if self.usual_class == Some(Class::Quick) {
-            1.5 * SLOW_S
-        } else {
-            SLOW_S
-        };
-        // A flood that was held back is quick again only for that reason.
-        let stays_slow = self.usual_class == Some(Class::Slow) && !self.was_quick && self.has_long_queue();
-        self.usual_class = Some(if duration_s > border_s || stays_slow {
-            Class::Slow
-        } else {
-            Class::Quick
-        });
-        self.was_quick |= self.is_usually_quick() && !self.usual.has_few_samples();
+        let credit = longest_s.min(MOST_GROWTH * held_s) / MOMENT_S;
+        self.credit.add(now_s, credit);
+        credit
     }
 
-    pub fn count_as_slow(&mut self) {
-        self.usual_class = Some(Class::Slow);
+    pub fn credit(&self, now_s: f64) -> f64 {
+        self.credit.at(now_s)
+    }
+
+    pub fn count_uncovered(&self, now_s: f64) -> usize {
+        self.running.len().saturating_sub(self.credit(now_s).round() as usize)
+    }
+
+    /// Returns how long a request usually holds its thread.  Until one has ended, the flow is taken for slow.
+    pub fn cost_s(&self) -> f64 {
+        self.usual_duration_s().unwrap_or(PATIENCE_S)
     }
 
     pub fn usual_duration_s(&self) -> Option<f64> {
-        self.usual.mean_s().map(|mean_s| mean_s + self.body_s)
+        Some(self.usual.mean_s()? + self.body_s?)
     }
 
-    /// Returns how long a request will hold its slot: as long as the last ones, or as the running ones already have.
-    pub fn expected_duration_s(&self) -> f64 {
-        self.held_s.max(self.age_s)
+    pub fn is_quick(&self) -> bool {
+        self.cost_s() <= QUICK_S
     }
 
-    /// Whether nothing tells when its requests will end: it is new, or they take far longer than ever.
-    pub fn is_unproven(&self) -> bool {
-        self.usual_class.is_none() || self.is_stuck
+    /// Returns how much its running requests occupy the application.
+    pub fn work_s(&self) -> f64 {
+        self.running.len() as f64 * self.cost_s()
     }
 
-    /// Whether it always takes longer than a visitor would wait for a page, as a long poll or an export does.
-    pub fn is_long_running(&self) -> bool {
-        self.usual_duration_s() > Some(PATIENCE_S)
+    /// Returns how long the next request will take: as long as usual, or as the newest running one already has.
+    pub fn expect_duration_s(&self, now_s: f64) -> f64 {
+        let newest_started_s = self.running.values().next_back().unwrap_or(&now_s);
+        self.usual_duration_s().unwrap_or(QUICK_S).max(now_s - newest_started_s)
     }
 
-    pub fn has_no_answer(&self) -> bool {
-        self.usual.mean_s().is_none()
+    /// Whether its oldest request is long overdue, and only other flows have had a later one answered in time.
+    pub fn hangs(&self, now_s: f64, others_in_time_started_s: f64) -> bool {
+        self.running.values().next().is_some_and(|started_s| {
+            now_s - started_s > PATIENCE_S + self.usual.overdue_after_s()
+                && (self.in_time_started_s..others_in_time_started_s).contains(started_s)
+        })
     }
 
-    /// Whether a page that used to be quick is stuck or slow now.
-    pub fn has_slowed_down(&self) -> bool {
-        self.was_quick && (self.is_stuck || !self.is_usually_quick())
+    /// Whether a page that used to be quick is slow now, or hangs, alone or with all others.
+    pub fn has_slowed_down(&self, now_s: f64) -> bool {
+        self.was_quick && (!self.is_quick() || self.hangs(now_s, f64::INFINITY))
     }
 
-    pub fn is_usually_quick(&self) -> bool {
-        self.usual_class == Some(Class::Quick)
-    }
-
-    pub fn class(&self) -> Class {
-        if self.is_usually_quick() && !self.is_stuck {
-            Class::Quick
-        } else {
-            Class::Slow
-        }
-    }
-
-    /// Returns the time for which its running requests have held their slots, roughly.
-    pub fn weight(&self) -> f64 {
-        self.running.len() as f64 * self.expected_duration_s()
-    }
-
-    /// Counts the running requests that should end within the next moment.
+    /// Counts the running requests of a slow flow that should end within a moment.
+    ///
+    /// That is none unless requests have just ended, and many more will follow.  Otherwise a higher load could stay
+    /// for a whole round.
     pub fn count_ending(&self, now_s: f64) -> usize {
-        let Some(usual_s) = self.usual_duration_s().filter(|_| !self.is_stuck) else {
+        let will_end = |started_s: &f64, within_s: f64| now_s - started_s + within_s >= self.cost_s();
+        let sixth_started_s = self.running.values().nth(self.running.len() / 6);
+        let will_many_follow =
+            sixth_started_s.is_some_and(|started_s| will_end(started_s, MOMENT_S.max(self.cost_s() / 4.0)));
+        if self.is_quick() || !will_many_follow || self.credit(now_s) < LEAST_CREDIT {
             return 0;
-        };
-        let ages_s = self.running.values().map(|started_s| now_s - started_s);
-        ages_s
-            .take_while(|age_s| *age_s >= usual_s - MOMENT_S)
-            .filter(|age_s| *age_s <= 1.25 * usual_s + MOMENT_S / 4.0)
-            .count()
-            .min(self.recent_ends.at(now_s).ceil() as usize)
-    }
-
-    pub fn reset_age(&mut self) {
-        self.age_s = 0.0;
-        self.is_stuck = false;
-    }
-
-    pub fn update_age(&mut self, now_s: f64) {
-        self.age_s = self
-            .running
-            .values()
-            .nth(self.running.len() / 2)
-            .map_or(0.0, |started_s| now_s - started_s);
-        let overdue_s = SLOW_S.max(2.0 * self.usual_duration_s().unwrap_or_default());
-        self.is_stuck = self.age_s > overdue_s && now_s - self.last_in_time_s > SLOW_S;
+        }
+        let oldest = self.running.values().take(self.credit(now_s).ceil() as usize);
+        oldest.take_while(|started_s| will_end(started_s, MOMENT_S)).count()
     }
 
     pub fn waited_s(&self, now_s: f64) -> f64 {
         self.waiting.values().next().map_or(0.0, |arrived_s| now_s - arrived_s)
     }
 
-    /// A short queue can be served with little risk.  A flood could not be served anyway.
-    pub fn has_short_queue(&self) -> bool {
-        2 * self.waiting.len() <= 3 * self.running.len()
+    /// Whether its next request has waited too long.  Those of other flows may still be in time.
+    pub fn is_late(&self, now_s: f64, key: &FlowKey) -> bool {
+        let mut arrivals_s = self.waiting.values();
+        let next_arrived_s = if self.prefers_newest(now_s, key) {
+            arrivals_s.next_back()
+        } else {
+            arrivals_s.next()
+        };
+        self.is_quick() && next_arrived_s.is_some_and(|arrived_s| now_s - arrived_s > PATIENCE_S - MOMENT_S)
     }
 
-    pub fn has_long_queue(&self) -> bool {
-        self.waiting.len() > 2 * self.running.len() + 2
-    }
-
-    pub fn is_flooded(&self, now_s: f64) -> bool {
-        self.has_growing_queue(now_s) && now_s - self.last_arrival_s < 1.0
-    }
-
-    fn has_growing_queue(&self, now_s: f64) -> bool {
-        self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s)
-    }
-
-    /// Whether the request that would start next is too late already.  Those of other flows may still be in time.
-    pub fn is_next_late(&self, now_s: f64, senders: Senders) -> bool {
-        self.is_usually_quick()
-            && self
-                .choose_next(now_s, senders)
-                .is_some_and(|id| now_s - self.waiting[&id] > 0.8 * PATIENCE_S)
-    }
-
-    /// Returns the waiting request to start next.
+    /// Whether the queue stands.  Then its oldest request would be answered too late, and so would each after it,
+    /// whereas the newest still has a client who waits.
     ///
-    /// That is the oldest, unless the queue stands.  Then the oldest would be answered too late, and so would each
-    /// after it, whereas the newest still has a client who waits.  But a program that keeps a fixed number of requests
-    /// open gets them in order, or some would never run.
-    pub fn choose_next(&self, now_s: f64, senders: Senders) -> Option<Id> {
-        let (oldest, arrived_s) = self.waiting.first_key_value()?;
-        let (newest, _) = self.waiting.last_key_value()?;
-        let waited_s = now_s - arrived_s;
-        let is_growing = self.has_growing_queue(now_s);
-        let is_hopeless = senders == Senders::Visitors
-            && waited_s + self.usual.overdue_after_s().unwrap_or_default() > 0.8 * PATIENCE_S;
-        let is_long = self.is_long_running() || (self.usual_class.is_none() && self.age_s > PATIENCE_S);
-        let prefers_newest = !is_long && (is_hopeless || (is_growing && waited_s > STANDING_QUEUE_S));
-        Some(if prefers_newest { *newest } else { *oldest })
+    /// A program that keeps a fixed number of requests open gets them in order, or some would never run.
+    pub fn prefers_newest(&self, now_s: f64, key: &FlowKey) -> bool {
+        let duration_s = self.expect_duration_s(now_s);
+        let is_growing = self.surplus.at(now_s) > 2.0 + 0.05 * self.arrivals.at(now_s);
+        let loses_clients = self.departures.at(now_s) > 0.5;
+        let is_long = self.waited_s(now_s) > STANDING_QUEUE_S.min(0.8 * PATIENCE_S - duration_s);
+        duration_s <= PATIENCE_S && is_long && (is_growing || loses_clients || !key.is_heavy)
     }
 }

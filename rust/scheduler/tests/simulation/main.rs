@@ -55,9 +55,9 @@ fn floods(server: Server) -> Vec<Case> {
 
 #[test]
 fn ordinary_requests_are_in_time_beside_a_flood() {
-    check(0.99, [GUNICORN, THREADED].into_iter().flat_map(floods));
-    // A flood's first requests take nearly all of so few threads.
-    check(0.98, floods(POOLED));
+    check(0.99, [THREADED, POOLED].into_iter().flat_map(floods));
+    // One of two processes can be full by chance, before the limit has been found.
+    check(0.98, floods(GUNICORN));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_page_that_hangs_leaves_threads_for_the_others() {
 
 #[test]
 fn two_workers_recover_from_the_first_requests_of_a_flood() {
-    check(0.7, floods(SYNC));
+    check(0.85, floods(SYNC));
 }
 
 #[test]
@@ -85,7 +85,60 @@ fn a_crowd_gets_the_whole_capacity() {
         |(server, page_s, cpu_s)| loads.map(|(times, patience_s)| crowd(server, page_s, cpu_s, 0.2, times, patience_s));
     check(0.9, sites.into_iter().flat_map(crowds));
     // Such a page has only a second to spare.
-    check(0.65, crowds((POOLED, 1.0, 0.0)));
+    check(0.8, crowds((POOLED, 1.0, 0.0)));
+}
+
+#[test]
+fn a_crowd_on_many_pages_gets_the_capacity() {
+    let spread_out = |server| {
+        let mut case = crowd(server, 0.3, 0.0, 0.2, 3.0, 5.0);
+        for traffic in &mut case.site.traffic {
+            traffic.path = "/{letter}/page";
+        }
+        case
+    };
+    check(0.9, [THREADED, POOLED].map(spread_out));
+}
+
+#[test]
+fn a_rare_slow_page_gets_its_turn_in_a_crowd_and_beside_a_hanging_page() {
+    let hangs = flood("hangs", small_shop(THREADED), visitors("/pay", 600.0, 5.0));
+    for mut site in [crowd(THREADED, 0.2, 0.0, 0.2, 3.0, 5.0).site, hangs.site] {
+        site.traffic.push(visitors("/checkout", 0.8, 0.5));
+        let world = World::run(&site, 1, true);
+        let checkouts = world.select(site.traffic.len() - 1..site.traffic.len(), TROUBLE_S);
+        let late = checkouts.iter().filter(|visit| visit.took_s > 3.0).count();
+        assert!(10 * late < checkouts.len(), "{checkouts:.1?}");
+    }
+}
+
+#[test]
+fn a_busy_page_that_begins_to_hang_leaves_threads_for_the_others() {
+    let mut site = small_shop(THREADED);
+    site.traffic.push(Traffic {
+        until_s: TROUBLE_S,
+        ..visitors("/feed", 0.02, 100.0)
+    });
+    check(
+        0.99,
+        [flood("a busy page hangs", site, visitors("/feed", 600.0, 100.0))],
+    );
+}
+
+#[test]
+fn a_flood_that_stays_hurts_few() {
+    let lasting = |(server, traffic)| {
+        let site = Site {
+            lasts_s: 1200.0,
+            ..small_shop(server)
+        };
+        flood("for twenty minutes", site, traffic)
+    };
+    let floods = [programs("/archive", 4.0, 120, 1), visitors("/pay", 25.0, 5.0)];
+    let cases = [GUNICORN, POOLED]
+        .into_iter()
+        .flat_map(|server| floods.map(|traffic| (server, traffic)));
+    check(0.98, cases.map(lasting));
 }
 
 #[test]
@@ -138,12 +191,15 @@ fn a_healthy_site_loses_nothing() {
         ),
         healthy("a hiccup", hiccup, Some(visitors("/report", 1.0, 25.0))),
         healthy("long polls", small_shop(GUNICORN), Some(polls(25))),
-        healthy("long polls on a quiet site", quiet, Some(polls(40))),
+        Case {
+            figure: Figure::Rise,
+            ..healthy("long polls on a quiet site", quiet, Some(polls(40)))
+        },
         healthy("uneven pages", shop(ASYNC, 0.3, 100.0, 1.0), None),
     ];
     check(0.98, cases);
     // When all pages become ten times slower at once, it takes some seconds to tell that from an overload.
-    check(0.93, [healthy("a slower database", slowed(GUNICORN), None)]);
+    check(0.97, [healthy("a slower database", slowed(GUNICORN), None)]);
 }
 
 #[test]
@@ -300,7 +356,7 @@ fn generated_sites_reach_their_figures() {
         name: format!("{} (seed {seed})", sites::draw(seed).name),
         ..sites::draw(seed)
     };
-    check(0.9, (first.parse().unwrap()..end.parse().unwrap()).map(draw));
+    check(0.95, (first.parse().unwrap()..end.parse().unwrap()).map(draw));
 }
 
 #[test]
@@ -326,7 +382,7 @@ fn the_report_names_the_cause_and_the_capacity() {
 
     let report = World::run(&small_shop(THREADED), 1, true).report;
     assert!(
-        report.requests > 1000 && report.hurt == 0 && report.queued_s == 0.0,
+        report.requests > 1000 && report.hurt == 0 && report.queued_s < 0.5,
         "{report:?}"
     );
 }

@@ -92,15 +92,13 @@ fn a_flood_on_the_visitors_page_is_set_apart() {
             even(programs("/products", 4.0, 120, 20)),
         )
     };
-    check(0.99, [own_page(GUNICORN)]);
-    // Its first requests pass as quick ones, and take all of so few threads.
-    check(0.75, [own_page(POOLED)]);
+    check(0.99, [GUNICORN, POOLED].map(own_page));
 }
 
 #[test]
 fn a_crowd_and_a_stall_leave_blocking_pages_their_capacity() {
     check(
-        0.83,
+        0.9,
         [GUNICORN, POOLED]
             .into_iter()
             .flat_map(|server| [crowd(server, 1.5), crowd(server, 3.0), stall(server)]),
@@ -120,8 +118,9 @@ fn a_crowd_that_stays_does_not_become_the_norm() {
 #[test]
 fn a_healthy_site_can_grow_at_once() {
     let client = visitors("/api", 1.0, 30.0);
+    // The pages are new, so their first requests wait until one has shown how long it takes.
     check(
-        0.98,
+        0.97,
         [
             rise("a page of 1 s", GUNICORN, client),
             rise("a page of 1.5 s", GUNICORN, even(visitors("/quote", 1.5, 18.0))),
@@ -135,7 +134,7 @@ fn long_polls_get_their_slots_within_a_few_rounds() {
         spread: 0.3,
         ..programs("/poll", 5.0, count, 1000)
     };
-    check(0.9, [rise("30 long polls", GUNICORN, polls(30))]);
+    check(0.85, [rise("30 long polls", GUNICORN, polls(30))]);
     // Until they are answered, they look just like a flood.
     check(0.6, [rise("120 long polls", ASYNC, polls(120))]);
 }

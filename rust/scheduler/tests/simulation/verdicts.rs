@@ -42,9 +42,9 @@ fn order_after_wait(method: &str, count: usize) -> Vec<usize> {
 
 #[test]
 fn the_newest_read_goes_first_but_the_writes_of_a_client_keep_their_order() {
-    assert_eq!(order_after_wait("GET", 5), [4, 3, 2, 1, 0]);
-    assert_eq!(order_after_wait("PUT", 5), [0, 1, 2, 3, 4]);
-    // From its seventh request on, the client has a flow of its own.
+    assert_eq!(order_after_wait("GET", 3), [2, 1, 0]);
+    assert_eq!(order_after_wait("PUT", 3), [0, 1, 2]);
+    // With its fourth request, the client moves to the flow of heavy clients.
     assert_eq!(order_after_wait("PUT", 10), Vec::from_iter(0..10));
 }
 

@@ -52,7 +52,7 @@ pub enum Senders {
 #[derive(Clone, Copy, Debug)]
 pub struct Traffic {
     pub method: &'static str,
-    /// `{slug}` stands for a random word.
+    /// `{slug}` stands for a random word, and `{letter}` for one of 26.
     pub path: &'static str,
     pub senders: Senders,
     /// How many addresses its visitors have.
@@ -219,7 +219,7 @@ impl<'a> World<'a> {
         let slug: String = (0..8)
             .map(|_| char::from(b'a' + (self.random.next() % 26) as u8))
             .collect();
-        let target = traffic.path.replace("{slug}", &slug);
+        let target = traffic.path.replace("{slug}", &slug).replace("{letter}", &slug[..1]);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let client = IpAddr::V4(Ipv4Addr::from_bits(address));
         let arrival = Arrival {
