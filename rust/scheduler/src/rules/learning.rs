@@ -123,7 +123,8 @@ impl Scheduler {
     /// a crowd raises the throughput.  A failover or a slower database does neither.
     fn is_load_to_blame(&self, now_s: f64, run: Run) -> bool {
         let took_s = now_s - run.started_s;
-        !self.limit.is_usual(run.load.slow)
+        let is_chance = self.limit.may_be_chance(run.load.slow) && !self.congestion.is_overloaded(now_s);
+        !(self.limit.is_usual(run.load.slow) || is_chance)
             || self
                 .throughput
                 .has_been_high(run.earlier_work_s, took_s, self.waiting > 0)

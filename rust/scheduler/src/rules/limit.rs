@@ -59,6 +59,11 @@ impl Limit {
         load as f64 <= self.highest_usual()
     }
 
+    /// Independent arrivals make the load vary, with a standard deviation of the mean's square root.
+    pub fn may_be_chance(&self, load: usize) -> bool {
+        load as f64 <= 1.0 + self.usual_load + 2.0 * self.usual_load.sqrt()
+    }
+
     fn highest_usual(&self) -> f64 {
         1.0 + 1.25 * self.usual_load
     }

@@ -155,6 +155,23 @@ fn a_site_recovers_from_a_stall() {
 }
 
 #[test]
+fn a_failover_is_not_blamed_on_the_slow_requests_that_happen_to_run() {
+    for (page_s, per_s) in [(1.0, 2.0), (2.0, 3.0)] {
+        let mut site = Site {
+            stall_s: 60.0..70.0,
+            lasts_s: 120.0,
+            ..shop(GUNICORN, 0.04, 10.0, 0.5)
+        };
+        site.traffic.push(visitors("/report", page_s, per_s));
+        for seed in 1..=5 {
+            let reports = World::run(&site, seed, true).select(3..4, 80.0);
+            let delayed = reports.iter().filter(|visit| visit.took_s > visit.needs_s + 0.5);
+            assert_eq!(delayed.count(), 0, "a page of {page_s} s, seed {seed}");
+        }
+    }
+}
+
+#[test]
 fn a_healthy_site_loses_nothing() {
     let slowed = |server| Site {
         slowdown_s: (TROUBLE_S, 0.6),
