@@ -1,4 +1,4 @@
-//! Opens connections to the application, and keeps some for a moment.
+//! Opens connections to the application, and keeps some briefly.
 //!
 //! For a quick page, a new connection is a large part of the work, for us and for the application.  But only a new one
 //! finds the process that is free, or shows that the application has stopped listening.  So none is reused for long.
@@ -74,8 +74,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// The application may be closing a reused connection at this moment.  Only a request that will be repeated then
-    /// `may_reuse`.  Another closes an idle connection instead, because with some servers that occupies a worker.
+    /// The application may close an idle connection at any time, so set `may_reuse` only if HAProxy would retry the
+    /// request.  Otherwise one idle connection is closed first, because it can occupy a worker.
     pub async fn connect(&self, address: SocketAddr, may_reuse: bool) -> io::Result<Box<Link<TcpStream>>> {
         self.close_old();
         let idle = self.idle.borrow_mut().pop();

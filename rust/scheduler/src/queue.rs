@@ -97,7 +97,7 @@ impl Ticket {
     pub fn note_disconnect(&self) -> Duration {
         self.queue.apply(|scheduler, now_s| {
             scheduler.leave(now_s, self.id);
-            Duration::from_secs_f64(scheduler.expect_rest_s(now_s, self.id))
+            Duration::from_secs_f64(scheduler.estimate_remaining_s(now_s, self.id))
         })
     }
 }

@@ -7,7 +7,7 @@
 //!    law, they take no longer than a moment, whatever the server.  In a stall, the credit fades by itself.
 //! 3. Any other request takes a *slot* until its response has ended (`admission.rs`).
 //! 4. More slots are tried just before requests end, so that a mistake costs only a moment.  They stay if a quick
-//!    request, a *witness*, still gets through (`learning.rs`).
+//!    request, a *canary*, still gets through (`learning.rs`).
 //! 5. A request that takes clearly longer than usual is *overdue* (`usual_time.rs`).  If that happens in most flows
 //!    (`congestion.rs`), and the load can be the cause (`throughput.rs`), the credit and the slots are cut (`limit.rs`).
 //!
@@ -49,7 +49,7 @@ pub const LONGEST_HOLD_S: f64 = 15.0;
 /// A visitor who is delayed for longer is hurt.
 const PATIENCE_S: f64 = 2.0;
 /// The longest time for which a request is assumed to run on after its client has left.
-const LONGEST_REST_S: f64 = 5.0;
+const LONGEST_REMAINING_S: f64 = 5.0;
 const MOST_REMEMBERED: usize = 4096;
 const SWEEP_EVERY_S: f64 = 60.0;
 
@@ -116,7 +116,9 @@ pub struct Scheduler {
     quick_credit: Credit,
 
     /// When a quick request last voted.
-    witnessed_s: f64,
+    canary_s: f64,
+    /// When a slow request was last answered that nothing had held up.
+    slow_answered_s: f64,
     last_id: Id,
     waiting: usize,
     most_running: usize,
@@ -148,7 +150,8 @@ impl Scheduler {
             in_time_started_s: 0.0,
             quick_credit: Credit::default(),
 
-            witnessed_s: f64::NEG_INFINITY,
+            canary_s: f64::NEG_INFINITY,
+            slow_answered_s: f64::NEG_INFINITY,
             last_id: 0,
             waiting: 0,
             most_running: 0,
@@ -242,7 +245,7 @@ impl Scheduler {
     }
 
     /// Returns how much longer a running request would usually take.
-    pub fn expect_rest_s(&self, now_s: f64, id: Id) -> f64 {
+    pub fn estimate_remaining_s(&self, now_s: f64, id: Id) -> f64 {
         let Some(Request {
             flow, run: Some(run), ..
         }) = self.requests.get(&id)
@@ -251,8 +254,8 @@ impl Scheduler {
         };
         let flow = &self.flows[flow];
         let usual_s = flow.usual.mean_s().filter(|_| !flow.has_slowed_down(now_s));
-        usual_s.map_or(LONGEST_REST_S, |usual_s| {
-            (run.started_s + usual_s - now_s).clamp(0.0, LONGEST_REST_S)
+        usual_s.map_or(LONGEST_REMAINING_S, |usual_s| {
+            (run.started_s + usual_s - now_s).clamp(0.0, LONGEST_REMAINING_S)
         })
     }
 
@@ -397,7 +400,8 @@ impl Scheduler {
         }
     }
 
-    /// Clients often become heavy in an overload, when their flow could not learn its own usual time.
+    /// Returns the flow, and creates it if needed.  During a delay, a new heavy flow copies the page's usual time,
+    /// because it could not measure its own.
     fn open_flow(&mut self, key: &FlowKey) -> &mut Flow {
         if !self.flows.contains_key(key) {
             let is_delayed = self.congestion.has_delay() || self.congestion.is_overloaded(self.ticked_s);

@@ -3,14 +3,16 @@
 use super::flow::{Flow, FlowKey};
 use super::{Id, PATIENCE_S, Run, Scheduler, Verdict};
 
-/// A quick flow may run so many requests beyond its credit, so that a rare page never waits.
+/// A quick flow may run this many requests beyond its credit, so that a rare page never waits.
 const SPARE_CREDIT: f64 = 2.0;
 /// The same for all quick flows together.  In an overload, only the light ones get this much.
 const SHARED_SPARE_CREDIT: f64 = 12.0;
 /// A flow is light if another occupies the application this many times as much.
 const LIGHT_FACTOR: f64 = 4.0;
-/// One flow may take all slots.  A quarter as many again are kept for others: the more a flow has, the fewer of those.
-const SLOTS_PER_SPARE: usize = 4;
+/// One flow may fill the limit.  Others may exceed it by up to a sixth: the more a flow runs, the less it may.
+const SLOTS_PER_SPARE: usize = 6;
+/// How many slow requests may exceed the limit in a crowd.
+const SLOW_IN_CROWD: usize = 4;
 /// Long polls begin at such a rate, and floods at a higher one.
 const TRICKLE_PER_S: f64 = 2.0;
 const QUIET_PER_S: f64 = 3.0;
@@ -21,7 +23,7 @@ const FEW_WAITING: usize = 48;
 pub struct Load {
     /// The requests of slow and hanging flows.
     pub slow: usize,
-    /// So many of them will end within a moment.  As many more may start, to try whether a higher load is safe.
+    /// How many of them should end within a moment.  That many extra requests may start, to probe a higher limit.
     pub ending: usize,
     /// The most of them that one flow has.
     largest_slow: usize,
@@ -52,7 +54,7 @@ impl Scheduler {
     }
 
     pub(super) fn measure_load(&self, now_s: f64) -> Load {
-        let may_try_more = self.has_witnesses(now_s) && !self.congestion.has_delay() && !self.limit.is_paused(now_s);
+        let may_try_more = self.has_canaries(now_s) && !self.congestion.has_delay() && !self.limit.is_paused(now_s);
         let mut load = Load::default();
         for (_, flow) in self.active_flows() {
             if self.is_slow(now_s, flow) {
@@ -78,13 +80,13 @@ impl Scheduler {
 
     fn may_start(&self, now_s: f64, key: &FlowKey, flow: &Flow, load: Load) -> bool {
         let slots = self.limit.slots() + load.ending;
+        let is_stuck = flow.is_stuck(now_s);
         if self.is_slow(now_s, flow) {
             // What a flow still holds from before a cut must not keep the others out.
             let used = load.slow - load.largest_slow.saturating_sub(slots);
             // In a crowd of quick requests, a slow page has a right to its share.
-            let is_below_share =
-                flow.work_s() + flow.cost_s() < load.most_work_s && load.slow < slots + SLOTS_PER_SPARE;
-            return has_slot(flow.running.len(), used, slots)
+            let is_below_share = flow.work_s() + flow.cost_s() < load.most_work_s && load.slow < slots + SLOW_IN_CROWD;
+            return has_slot(flow.running.len(), is_stuck, used, slots)
                 || (is_below_share && self.congestion.is_overloaded(now_s));
         }
         // A client that turns heavy takes its requests along.  That must not renew the visitors' spare credit for ever.
@@ -93,8 +95,8 @@ impl Scheduler {
         let has_credit = (flow.running.len() + heavy_excess + 1) as f64 <= flow.credit(now_s) + SPARE_CREDIT;
         let shared_excess = load.quick as f64 - self.quick_credit.at(now_s);
         if !self.congestion.is_overloaded(now_s) {
-            let has_slot = has_slot(flow.count_uncovered(now_s), load.slow + load.uncovered, slots);
-            return (has_credit || has_slot) && shared_excess < SHARED_SPARE_CREDIT + slots as f64;
+            let has_slot = has_slot(flow.count_uncovered(now_s), is_stuck, load.slow + load.uncovered, slots);
+            return ((has_credit && !is_stuck) || has_slot) && shared_excess < SHARED_SPARE_CREDIT + slots as f64;
         }
         if LIGHT_FACTOR * (flow.work_s() + flow.cost_s()) < load.most_work_s {
             return shared_excess < SHARED_SPARE_CREDIT;
@@ -141,8 +143,8 @@ impl Scheduler {
         self.verdicts.push((id, Verdict::Start));
     }
 
-    /// Raises the limit to what is safe.  Beyond that, with no end in sight, more slots are a risk.  It is taken if no
-    /// quick page could suffer, or if the demand is so small that it can be met.
+    /// Ramps up to the safe load.  Probes above it only if no quick page can suffer, or the waiting requests are short
+    /// or rare.
     pub(super) fn grow_limit(&mut self, now_s: f64, elapsed_s: f64) {
         let is_quiet = self.is_quiet(now_s);
         if self.congestion.suspects_load() || (self.congestion.has_delay() && !is_quiet) || self.is_at_upper_bound() {
@@ -153,7 +155,7 @@ impl Scheduler {
         }
         let waiting = || self.active_flows().filter(|(_, flow)| !flow.waiting.is_empty());
         let is_trickle = waiting().map(|(_, flow)| flow.arrivals.per_s(now_s)).sum::<f64>() <= TRICKLE_PER_S;
-        let is_unopposed = is_quiet || !self.has_witnesses(now_s);
+        let is_unopposed = is_quiet || !self.has_canaries(now_s);
         let deserves_risk = |(key, flow): (&FlowKey, &Flow)| {
             // A GET that does not end may be a long poll, but a write hangs.
             let is_hanging_write = key.is_write() && flow.has_slowed_down(now_s);
@@ -161,7 +163,7 @@ impl Scheduler {
             (is_unopposed || is_brief || (is_trickle && flow.waited_s(now_s) > PATIENCE_S)) && !is_hanging_write
         };
         if waiting().all(deserves_risk) {
-            self.limit.venture(now_s, elapsed_s, is_quiet);
+            self.limit.probe(now_s, elapsed_s, is_quiet);
         }
     }
 
@@ -175,7 +177,7 @@ impl Scheduler {
     }
 }
 
-/// Whether a flow that has `own` of the `used` slots may take another.
-fn has_slot(own: usize, used: usize, slots: usize) -> bool {
-    used < slots || own + SLOTS_PER_SPARE * (used - slots + 1) <= slots
+/// Whether a flow that has `own` of the `used` slots may take another.  One that is stuck gets no spare slot.
+fn has_slot(own: usize, is_stuck: bool, used: usize, slots: usize) -> bool {
+    used < slots || (!is_stuck && own + SLOTS_PER_SPARE * (used - slots + 1) <= slots)
 }

@@ -1,7 +1,7 @@
 //! Judges whether the application is overloaded.
 //!
-//! A request votes once: it is answered in time, or it is overdue.  One overdue request is a *delay*, which only stops
-//! the limit's growth.  One slow page proves no more than that, so an *overload* takes such votes in most flows.
+//! A request votes once: it is answered in time, or it is overdue.  One overdue request is a *delay*, which stops growth
+//! and learning.  An *overload* needs two overdue votes, and a majority of the flows that have voted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +28,8 @@ struct Delay {
     last_started_s: f64,
     last_seen_s: f64,
     is_load_to_blame: bool,
-    first_answer_s: f64,
+    /// When the first overdue request was answered that took about as long as the latest, and how long that was.
+    first_answer: Option<(f64, f64)>,
 }
 
 #[derive(Default, Debug)]
@@ -65,7 +66,7 @@ impl Congestion {
             last_started_s: earlier.map_or(started_s, |delay| delay.last_started_s.max(started_s)),
             last_seen_s: now_s,
             is_load_to_blame: blamed_load.is_some(),
-            first_answer_s: earlier.map_or(f64::INFINITY, |delay| delay.first_answer_s),
+            first_answer: earlier.and_then(|delay| delay.first_answer),
         });
         if blamed_load.is_some() {
             self.add_vote(now_s, flow, blamed_load);
@@ -78,11 +79,15 @@ impl Congestion {
         }
     }
 
-    /// Returns whether this request started after the delay's first answer.  Then the cause was no stall that has ended.
+    /// Returns whether this request started after the answer to another that has taken about as long.  Then the cause
+    /// was no stall that has ended.
     pub fn note_overdue_answer(&mut self, now_s: f64, started_s: f64) -> bool {
+        let took_s = now_s - started_s;
         self.delay.as_mut().is_some_and(|delay| {
-            delay.first_answer_s = delay.first_answer_s.min(now_s);
-            started_s >= delay.first_answer_s
+            let is_alike = |(_, first_took_s): &(f64, f64)| (0.5..2.0).contains(&(took_s / first_took_s));
+            let first_answer = delay.first_answer.filter(is_alike).unwrap_or((now_s, took_s));
+            delay.first_answer = Some(first_answer);
+            started_s >= first_answer.0
         })
     }
 
@@ -97,7 +102,7 @@ impl Congestion {
         });
     }
 
-    /// Counts the votes.  If they show an overload, returns beside how many slow requests it began.
+    /// Counts the votes.  If they show an overload, returns how many slow requests ran when it began.
     pub fn count_votes(&mut self, now_s: f64) -> Option<usize> {
         self.votes.retain(|vote| now_s - vote.cast_s < VOTE_WINDOW_S);
         self.delay.take_if(|delay| now_s - delay.last_seen_s > VOTE_WINDOW_S);

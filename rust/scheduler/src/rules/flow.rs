@@ -58,6 +58,8 @@ pub struct Flow {
     pub usual: UsualTime,
     /// How long a response takes after its first byte.  None until one has ended.
     body_s: Option<f64>,
+    /// The usual time follows a page that has become slow only gradually.
+    last_held_s: f64,
     /// The requests that have ended in the last moment.  About as many will end in the next.
     credit: Credit,
     pub arrivals: FadingSum,
@@ -84,6 +86,7 @@ impl Flow {
     /// Takes a response that has ended, and returns the credit that it has earned.
     pub fn note_end(&mut self, now_s: f64, held_s: f64, body_s: f64, is_overloaded: bool) -> f64 {
         self.body_s = Some(self.body_s.map_or(body_s, |mean_s| mean_s + (body_s - mean_s) / 4.0));
+        self.last_held_s = held_s;
         self.was_quick |= self.is_quick() && !self.usual.has_few_samples();
         let longest_s = if is_overloaded {
             MOMENT_S.min(self.cost_s() + SHORT_QUEUE_S)
@@ -127,6 +130,13 @@ impl Flow {
         self.usual_duration_s().unwrap_or(QUICK_S).max(now_s - newest_started_s)
     }
 
+    /// Whether its oldest request is overdue, and no later one has been answered in time.
+    pub fn is_stuck(&self, now_s: f64) -> bool {
+        self.running.values().next().is_some_and(|started_s| {
+            now_s - started_s > self.usual.overdue_after_s() && self.in_time_started_s <= *started_s
+        })
+    }
+
     /// Whether its oldest request is long overdue, and only other flows have had a later one answered in time.
     pub fn hangs(&self, now_s: f64, others_in_time_started_s: f64) -> bool {
         self.running.values().next().is_some_and(|started_s| {
@@ -142,10 +152,11 @@ impl Flow {
 
     /// Counts the running requests of a slow flow that should end within a moment.
     ///
-    /// That is none unless requests have just ended, and many more will follow.  Otherwise a higher load could stay
-    /// for a whole round.
+    /// That is none unless requests have just ended, and many more will follow.  Otherwise a failed probe
+    /// would overload the application for a whole request's duration.
     pub fn count_ending(&self, now_s: f64) -> usize {
-        let will_end = |started_s: &f64, within_s: f64| now_s - started_s + within_s >= self.cost_s();
+        let will_end =
+            |started_s: &f64, within_s: f64| now_s - started_s + within_s >= self.cost_s().max(self.last_held_s);
         let sixth_started_s = self.running.values().nth(self.running.len() / 6);
         let will_many_follow =
             sixth_started_s.is_some_and(|started_s| will_end(started_s, MOMENT_S.max(self.cost_s() / 4.0)));

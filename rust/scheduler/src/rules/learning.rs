@@ -5,8 +5,8 @@ use super::flow::FlowKey;
 use super::usual_time::{Trust, UsualTime};
 use super::{Id, PATIENCE_S, Run, Scheduler};
 
-/// Without a quick request for this long, a site has no witnesses.
-const WITNESS_GAP_S: f64 = 4.0;
+/// Without a quick request for this long, a site has no canaries.
+const CANARY_GAP_S: f64 = 4.0;
 
 impl Scheduler {
     /// The application has begun its response.
@@ -25,7 +25,11 @@ impl Scheduler {
         if self.may_vote(now_s, &key) {
             self.throughput.add(now_s, usual.mean_s().unwrap_or_default());
         }
-        if took_s <= usual.overdue_after_s() {
+        let is_in_time = took_s <= usual.overdue_after_s();
+        if run.is_slow_alone || (is_in_time && !self.flows[&key].is_quick()) {
+            self.slow_answered_s = now_s;
+        }
+        if is_in_time {
             self.note_timely_answer(now_s, &key, run);
         } else if run.has_voted {
             self.note_overdue_answer(now_s, &key, run);
@@ -39,21 +43,24 @@ impl Scheduler {
     }
 
     /// Whether quick requests come, which would show an overload at once.
-    pub(super) fn has_witnesses(&self, now_s: f64) -> bool {
-        now_s - self.witnessed_s < WITNESS_GAP_S
+    pub(super) fn has_canaries(&self, now_s: f64) -> bool {
+        now_s - self.canary_s < CANARY_GAP_S
     }
 
     /// A slow page would show an overload too late, so it votes only if no quick one does.
     fn may_vote(&self, now_s: f64, key: &FlowKey) -> bool {
         let flow = &self.flows[key];
-        flow.is_quick() || (flow.usual.mean_s().is_some() && !self.has_witnesses(now_s))
+        flow.is_quick() || (flow.usual.mean_s().is_some() && !self.has_canaries(now_s))
     }
 
     /// A wait inside the application must not become the norm.
     fn weigh_answer(&self, now_s: f64, key: &FlowKey, run: Run) -> Trust {
         let is_long = now_s - run.started_s > PATIENCE_S;
-        let is_at_capacity = self.waiting > 0 && self.may_vote(now_s, key) && self.limit.is_measured(now_s);
+        let is_at_capacity = self.waiting > 0 && self.may_vote(now_s, key) && self.limit.was_cut_recently(now_s);
+        let is_stall = self.congestion.has_delay() && !self.congestion.suspects_load();
         match () {
+            // Without a vote, its usual time only predicts its ends.
+            () if !self.may_vote(now_s, key) && !is_stall => Trust::Partial,
             () if self.congestion.is_overloaded(now_s) => Trust::None,
             () if is_long && run.is_slow_alone => Trust::Full,
             () if is_at_capacity || self.congestion.has_delay() => Trust::None,
@@ -71,7 +78,7 @@ impl Scheduler {
         if !self.flows[key].is_quick() {
             return;
         }
-        let elapsed_s = now_s - std::mem::replace(&mut self.witnessed_s, now_s);
+        let elapsed_s = now_s - std::mem::replace(&mut self.canary_s, now_s);
         if run.load.ending > 0
             && !self.congestion.has_delay()
             && let Some(overtaken) = self.count_overtaken(now_s, run)
@@ -83,7 +90,7 @@ impl Scheduler {
     }
 
     /// Counts the running requests that began before this one.  They were not in a queue before it, so the application
-    /// has a thread beside so many.  Returns None if one of them is quick, and may wait in another process that is full.
+    /// has more threads than that.  Returns None if one of them is quick, and may wait in another process that is full.
     fn count_overtaken(&self, now_s: f64, run: Run) -> Option<usize> {
         let mut count = 0;
         for (_, flow) in self.active_flows() {
@@ -98,7 +105,9 @@ impl Scheduler {
     }
 
     fn note_overdue_answer(&mut self, now_s: f64, key: &FlowKey, run: Run) {
-        if self.flows[key].is_quick() {
+        // Did it wait for the thread of a slow request?  In a stall, those are overdue too.
+        if self.flows[key].is_quick() && self.slow_answered_s > run.started_s + self.flows[key].usual.overdue_after_s()
+        {
             let delay_s = now_s - run.started_s - self.flows[key].usual.mean_s().unwrap_or_default();
             self.limit.note_harm(now_s, delay_s);
         }
@@ -115,7 +124,7 @@ impl Scheduler {
             flow.usual = UsualTime::default();
         }
         self.congestion = Congestion::default();
-        self.witnessed_s = f64::NEG_INFINITY;
+        self.canary_s = f64::NEG_INFINITY;
         self.limit.forget_cuts();
     }
 
@@ -147,7 +156,7 @@ impl Scheduler {
             return;
         }
         if flow.is_quick() {
-            self.witnessed_s = now_s;
+            self.canary_s = now_s;
         }
         let blamed_load = self.is_load_to_blame(now_s, run).then_some(run.load.slow);
         self.congestion

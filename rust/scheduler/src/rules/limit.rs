@@ -5,7 +5,7 @@
 
 /// Until an overload shows otherwise.  A pool of 15 connections, a common default, then has some left.
 const ASSUMED_SAFE: f64 = 12.0;
-/// A burst of so many requests need not wait for the ramp.
+/// A burst of this many requests need not wait for the ramp.
 const MOST_READY: f64 = 8.0;
 /// Slots a second.  An overdue request stops the ramp soon after the threads run out.
 const RAMP_PER_S: f64 = 10.0;
@@ -24,7 +24,7 @@ const USUAL_WITHIN_S: f64 = 30.0;
 #[derive(Debug)]
 pub struct Limit {
     slots: f64,
-    /// So many slots stay when nobody uses them.
+    /// This many slots stay when nobody uses them.
     ready: f64,
     safe: f64,
     /// The mean number of slow requests while none waits or is overdue, and for how long that has been measured.
@@ -72,7 +72,7 @@ impl Limit {
         now_s < self.paused_until_s
     }
 
-    pub fn is_measured(&self, now_s: f64) -> bool {
+    pub fn was_cut_recently(&self, now_s: f64) -> bool {
         now_s - self.cut_s < MEMORY_S
     }
 
@@ -81,12 +81,12 @@ impl Limit {
         self.calm_s = USUAL_WITHIN_S.min(self.calm_s + elapsed_s);
         self.usual_load += (load as f64 - self.usual_load) * elapsed_s / self.calm_s;
         self.slots -= (self.slots - self.ready.max(2.0 * load as f64)).max(0.0) * elapsed_s / MEMORY_S;
-        if !self.is_measured(now_s) {
+        if !self.was_cut_recently(now_s) {
             self.safe = self.safe.max(ASSUMED_SAFE);
         }
     }
 
-    /// The application has had a thread beside so many requests.  That may have been luck, so the limit follows in steps.
+    /// A request was answered while `load` earlier ones ran.  That may have been luck, so the limit follows in steps.
     pub fn note_safe(&mut self, now_s: f64, elapsed_s: f64, load: usize) {
         if load as f64 > self.slots && !self.is_paused(now_s) {
             self.raise((load as f64 - self.slots).min((RAMP_PER_S * elapsed_s).max(1.0)));
@@ -97,7 +97,7 @@ impl Limit {
         self.ready < MOST_READY
     }
 
-    /// The application has had a thread beside so many requests.  With two workers, that is never more than one.
+    /// A request was answered while `load` earlier ones ran.  With two workers, that is never more than one.
     pub fn keep_ready(&mut self, load: usize) {
         self.ready = self.ready.max(load as f64).min(MOST_READY);
     }
@@ -107,16 +107,16 @@ impl Limit {
         self.safe = self.safe.max(self.slots);
     }
 
-    /// That is slow until the application has shown that it has more than two workers.
+    /// Raises the limit towards the safe load, more slowly until the application has shown more than two workers.
     pub fn ramp_to_safe(&mut self, elapsed_s: f64) {
         let per_s = self.slots.max(RAMP_PER_S * self.ready.min(3.0));
         self.slots = (self.slots + per_s * elapsed_s).min(self.safe);
     }
 
     /// Tries more than is known to be safe.
-    pub fn venture(&mut self, now_s: f64, elapsed_s: f64, is_quiet: bool) {
+    pub fn probe(&mut self, now_s: f64, elapsed_s: f64, is_quiet: bool) {
         if !self.is_paused(now_s) {
-            let per_s = if self.is_measured(now_s) {
+            let per_s = if self.was_cut_recently(now_s) {
                 CAREFUL_PER_S
             } else if is_quiet {
                 QUIET_RAMP_PER_S
@@ -127,7 +127,7 @@ impl Limit {
         }
     }
 
-    /// An overload has begun beside so many slow requests.  If that is their usual number, they are not its cause.
+    /// An overload has begun while `load` slow requests ran.  If that is their usual number, they are not its cause.
     pub fn cut(&mut self, now_s: f64, load: usize) {
         if !self.is_usual(load) {
             self.slots = self.slots.min((CUT_FACTOR * load as f64).max(self.highest_usual()));
@@ -136,7 +136,7 @@ impl Limit {
         }
     }
 
-    /// A witness has waited this long inside the application.  If that has led to a cut, a pause follows.
+    /// A canary has waited this long inside the application.  If that has led to a cut, a pause follows.
     pub fn note_harm(&mut self, now_s: f64, delay_s: f64) {
         if now_s - self.cut_s <= delay_s + 1.0 {
             let pause_s = LONGEST_PAUSE_S.min(PAUSE_S * delay_s * delay_s);

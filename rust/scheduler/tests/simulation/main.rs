@@ -1,5 +1,6 @@
 //! Runs the scheduler's rules against simulated sites.  `--nocapture` shows each figure.
 
+mod guards;
 mod onset;
 mod sites;
 mod verdicts;
@@ -8,6 +9,9 @@ mod world;
 use sites::{ASYNC, Case, Figure, GUNICORN, POOLED, SYNC, THREADED, TROUBLE_S};
 use sites::{crowd, flood, healthy, programs, shop, stall, visitors};
 use world::{Server, Site, Traffic, World};
+
+/// While the limit is being found, one of two processes can be full by chance until its requests end.
+const TWO_PROCESSES: f64 = 0.95;
 
 fn small_shop(server: Server) -> Site {
     shop(server, 0.02, 20.0, 0.3)
@@ -56,14 +60,14 @@ fn floods(server: Server) -> Vec<Case> {
 #[test]
 fn ordinary_requests_are_in_time_beside_a_flood() {
     check(0.99, [THREADED, POOLED].into_iter().flat_map(floods));
-    // One of two processes can be full by chance, before the limit has been found.
-    check(0.98, floods(GUNICORN));
+    check(TWO_PROCESSES, floods(GUNICORN));
 }
 
 #[test]
 fn a_page_that_hangs_leaves_threads_for_the_others() {
     let hangs = |server| flood("hangs", small_shop(server), visitors("/pay", 25.0, 5.0));
-    check(0.99, [GUNICORN, THREADED, POOLED].map(hangs));
+    check(0.99, [THREADED, POOLED].map(hangs));
+    check(TWO_PROCESSES, [hangs(GUNICORN)]);
 }
 
 #[test]
@@ -123,6 +127,46 @@ fn a_busy_page_that_begins_to_hang_leaves_threads_for_the_others() {
         0.99,
         [flood("a busy page hangs", site, visitors("/feed", 600.0, 100.0))],
     );
+}
+
+#[test]
+fn several_pages_that_hang_together_leave_threads_for_the_others() {
+    let hang = |server| {
+        let mut site = small_shop(server);
+        for path in ["/a", "/b", "/c", "/d", "/e", "/f"] {
+            let before = Traffic {
+                until_s: TROUBLE_S,
+                ..visitors(path, 0.05, 2.0)
+            };
+            site.traffic.extend([
+                before,
+                Traffic {
+                    from_s: TROUBLE_S,
+                    ..visitors(path, 25.0, 2.0)
+                },
+            ]);
+        }
+        Case {
+            name: "six pages hang".into(),
+            site,
+            figure: Figure::Ordinary,
+        }
+    };
+    // Each page gets a request or two through before it is seen to hang.
+    check(0.8, [THREADED, POOLED].map(hang));
+}
+
+#[test]
+fn a_failover_just_after_a_rise_does_not_keep_the_limit_down() {
+    let mut site = small_shop(GUNICORN);
+    site.traffic.push(Traffic {
+        from_s: 37.0,
+        ..visitors("/report", 1.0, 6.0)
+    });
+    site.stall_s = 40.0..50.0;
+    site.lasts_s = 200.0;
+    let visits = World::run(&site, 1, true).select(3..4, 100.0);
+    assert!(visits.iter().all(|visit| visit.took_s < visit.needs_s + 1.0));
 }
 
 #[test]

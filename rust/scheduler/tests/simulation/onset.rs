@@ -1,9 +1,9 @@
 //! The first 15 seconds of a sudden change, on a site whose pages block their process.  `./dev bench overload` has the
 //! same cases.
 
-use crate::check;
 use crate::sites::{ASYNC, Case, Figure, GUNICORN, POOLED, TROUBLE_S, flood, programs, shop, visitors};
 use crate::world::{Server, Site, Traffic};
+use crate::{TWO_PROCESSES, check};
 
 /// Returns a site that is used to `share` of its capacity.
 fn blocking_shop(server: Server, capacity_per_s: f64, share: f64) -> Site {
@@ -80,7 +80,8 @@ fn stall(server: Server) -> Case {
 
 #[test]
 fn a_flood_hurts_few_when_it_begins() {
-    check(0.97, [GUNICORN, POOLED].into_iter().flat_map(floods));
+    check(0.99, floods(POOLED));
+    check(TWO_PROCESSES, floods(GUNICORN));
 }
 
 #[test]
