@@ -146,6 +146,10 @@ impl Scheduler {
     /// Ramps up to the safe load.  Probes above it only if no quick page can suffer, or the waiting requests are short
     /// or rare.
     pub(super) fn grow_limit(&mut self, now_s: f64, elapsed_s: f64) {
+        let load = self.measure_load(now_s);
+        if load.slow + load.uncovered < self.limit.slots() {
+            return;
+        }
         let is_quiet = self.is_quiet(now_s);
         if self.congestion.suspects_load() || (self.congestion.has_delay() && !is_quiet) || self.is_at_upper_bound() {
             return;
@@ -167,13 +171,15 @@ impl Scheduler {
         }
     }
 
-    /// Whether few requests wait, and hardly anybody asks for another path than theirs.
+    /// Whether few requests wait, the application usually has little to do, and hardly anybody asks for another path.
     fn is_quiet(&self, now_s: f64) -> bool {
         let Some((longest, _)) = self.active_flows().max_by_key(|(_, flow)| flow.waiting.len()) else {
             return true;
         };
         let others = self.flows.iter().filter(|(key, _)| key.path() != longest.path());
-        self.waiting <= FEW_WAITING && others.map(|(_, flow)| flow.arrivals.per_s(now_s)).sum::<f64>() <= QUIET_PER_S
+        self.waiting <= FEW_WAITING
+            && self.throughput.is_usually_low()
+            && others.map(|(_, flow)| flow.arrivals.per_s(now_s)).sum::<f64>() <= QUIET_PER_S
     }
 }
 

@@ -63,7 +63,7 @@ impl Scheduler {
             () if !self.may_vote(now_s, key) && !is_stall => Trust::Partial,
             () if self.congestion.is_overloaded(now_s) => Trust::None,
             () if is_long && run.is_slow_alone => Trust::Full,
-            () if is_at_capacity || self.congestion.has_delay() => Trust::None,
+            () if (is_long && run.has_voted) || is_at_capacity || self.congestion.has_delay() => Trust::None,
             () => Trust::Partial,
         }
     }

@@ -27,6 +27,10 @@ impl Throughput {
         self.calm_per_s = self.recent.per_s(now_s);
     }
 
+    pub fn is_usually_low(&self) -> bool {
+        self.calm_per_s < LEAST_WITH_QUEUE
+    }
+
     /// Whether it has been above the usual in the `elapsed_s` since the total was `earlier_total_s`.
     pub fn has_been_high(&self, earlier_total_s: f64, elapsed_s: f64, is_throttled: bool) -> bool {
         self.is_high((self.total_s - earlier_total_s) / elapsed_s, is_throttled)

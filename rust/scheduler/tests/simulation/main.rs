@@ -186,6 +186,16 @@ fn a_flood_that_stays_hurts_few() {
 }
 
 #[test]
+fn a_busy_site_with_one_path_is_not_taken_for_quiet() {
+    let mut case = stall(GUNICORN, 0.5, 0.2);
+    for traffic in &mut case.site.traffic {
+        traffic.path = "/graphql";
+        traffic.addresses = 200;
+    }
+    check(0.98, [case]);
+}
+
+#[test]
 fn a_site_recovers_from_a_stall() {
     check(
         0.98,
