@@ -47,8 +47,9 @@ def print_init_result(made: NewClusterDir, found: ProjectDescription | None, *, 
 
 
 def _list_gaps(found: ProjectDescription) -> list[str]:
-    gaps = (*found.unreadable, *found.gaps, *found.start_gaps, found.lacks_static, found.lacks_worker, found.lacks_jobs)
-    return [gap for gap in gaps if gap]
+    lacking = (found.lacks_migration, found.lacks_static, found.lacks_worker, found.lacks_jobs)
+    left_out = (f"Left out: {text}" for text in dict.fromkeys(found.left_out))
+    return [gap for gap in (*found.unreadable, *found.gaps, *found.start_gaps, *lacking, *left_out) if gap]
 
 
 def _list_guessed_settings(found: ProjectDescription) -> list[str]:
@@ -72,7 +73,7 @@ def _list_app_next_steps(made: NewClusterDir, found: ProjectDescription) -> Iter
     if found.lacks_frontend:
         yield found.lacks_frontend
     if found.needed:
-        yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. The code seems to have no default."
+        yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. The project seems to have no default."
     elif found.optional:
         yield f"Add your own settings, such as those for mail, to {home / SECRETS_FILE}."
     yield from _list_safety_steps(made)

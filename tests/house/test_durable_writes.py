@@ -95,7 +95,6 @@ EXCEPTIONS = {
     },
     "a file in memory": {"pki/tls_contexts.py": 1},
     "a hint for the user": {"postgres/adopt/obstacles.py": 1, "provision/adopt/adopt_obstacles.py": 1},
-    "no write, but an option of uv": {"parts/app/project/draft/image_commands.py": 1},
 }
 """For each reason, the files with their number of other writes.  So a new write in such a file is noticed too."""
 

@@ -69,6 +69,7 @@ NOT_READ = {
     "parts/exports/dump_rewriter.py": "SQL",
     "parts/history/rules/status_page_assets.py": "JavaScript",
     "parts/imports/postgres/role_checks.py": "a message",
+    "parts/app/project/draft/compose_syntax.py": "a regular expression",
     "parts/staging/postgres/password_verifier.py": "a regular expression",
     "postgres/adopt/obstacles.py": "a message",
     "postgres/adopt/client_lockout_warnings.py": "a message",

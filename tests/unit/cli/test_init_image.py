@@ -43,12 +43,23 @@ def check(capsys: Capture) -> str:
 
 def test_the_draft_has_what_holds_in_the_image(capsys: Capture) -> None:
     files = {f"backend/{path}": text for path, text in DJANGO.items()}
-    config, _, warnings = init(capsys, {**files, "Dockerfile": SERVES.replace("COPY . .", "COPY backend/ .")})
+    files["Dockerfile"] = SERVES.replace("COPY . .", "COPY backend/ .")
+    config, _, warnings = init(capsys, files)
     app = config.app
     assert (app.command, app.build, app.packages, config.entry.port) == ("{cmd}", "", (), 5000)
-    assert (app.migrate, app.static) == ("python manage.py migrate --noinput", {"/static/": "collected"})
+    assert (app.migrate, app.static) == ("", {"/static/": "collected"})
     assert app.environment["WHERE"] == "{database.host}"
-    assert (warnings, check(capsys)) == ("", "")
+    assert app.environment.keys().isdisjoint({"DJANGO_SETTINGS_MODULE", "PYTHONPATH"})
+    line = 'migrate = "python manage.py migrate --noinput"'
+    assert (line in warnings, line in check(capsys)) == (True, True)
+    TOML.write_text(TOML.read_text().replace("[app]\n", f"[app]\n{line}\n"))
+    assert check(capsys) == ""
+
+
+def test_a_compose_file_above_the_project_is_named(capsys: Capture) -> None:
+    commit(Path("shop"), {"a/b/Dockerfile": GO, "a/compose.yaml": "", "compose.prod.yml": "", "c/compose.yaml": ""})
+    warnings = flightmode(capsys, "init", "cluster", "--app=shop/a/b", "--json").json["warnings"]
+    assert sorted(warning.split()[2] for warning in warnings) == ["../../compose.prod.yml.", "../compose.yaml."]
 
 
 def test_another_language_needs_only_a_committed_dockerfile(capsys: Capture) -> None:
@@ -84,9 +95,10 @@ services:
     assert app.image.options == ("--target", "run", "--build-arg", "KIND=live")
     assert "docker-compose.production.yml uses it" in reasons
     assert (app.command, app.workers, app.run_once) == ("/start", {"celerybeat": "/start-beat"}, ("celerybeat",))
-    assert (config.entry.port, app.static, app.environment["POSTGRES_PORT"]) == (5000, {}, "{database.port}")
-    assert "command = 'gunicorn site_.wsgi --bind 127.0.0.1:$PORT'" in warnings
-    assert '"/static/" = "collected"' in warnings
+    assert (config.entry.port, app.environment["POSTGRES_PORT"]) == (5000, "{database.port}")
+    assert (app.build, app.static) == ("python manage.py collectstatic --noinput", {"/static/": "collected"})
+    assert "Left out: the service flower" in warnings
+    assert "Left out: the build argument TOKEN" in warnings
 
 
 @pytest.mark.parametrize(
@@ -124,15 +136,6 @@ def test_a_port_that_can_not_be_used_is_named(capsys: Capture, port: int, why: s
     assert config.entry.port == 8000
     assert why in warnings
     assert why in check(capsys)
-    assert "gunicorn site_.wsgi --bind 127.0.0.1:$PORT" in warnings
-
-
-def test_other_commands_do_not_become_the_servers_arguments(capsys: Capture) -> None:
-    text = f'{COLLECTS}ENTRYPOINT ["/venv/bin/gunicorn"]\nCMD ["site_.wsgi"]'
-    app = init(capsys, {**DJANGO, "Dockerfile": text})[0].app
-    assert app.image
-    assert (app.image.entrypoint, app.command) == ((), "/venv/bin/gunicorn site_.wsgi")
-    assert app.migrate.startswith("/venv/bin/python manage.py")
 
 
 @pytest.mark.parametrize(
@@ -150,7 +153,7 @@ def test_other_commands_do_not_become_the_servers_arguments(capsys: Capture) -> 
     ],
 )
 def test_a_dockerfile_is_read_as_people_save_it(capsys: Capture, text: str) -> None:
-    config, _, warnings = init(capsys, {**DJANGO, "Dockerfile": text})
+    config, _, warnings = init(capsys, {**DJANGO, "Dockerfile": text, "Procfile": "release: ./manage.py migrate"})
     assert (config.entry.port, config.app.static, warnings) == (5000, {"/static/": "collected"}, "")
 
 

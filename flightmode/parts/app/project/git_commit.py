@@ -153,6 +153,18 @@ def read_project(directory: Path, revision: str = "HEAD") -> ProjectFiles:
     return export_commit(directory, revision).project
 
 
+def list_files_above(directory: Path) -> list[str]:
+    """Return the last commit's files in the directories above the project's, by their path from it.
+
+    Raises ProjectUnfit.
+    """
+    failure = f"{directory.absolute()} can't be read"
+    depth = _read_git_text(directory, failure, "rev-parse", "--show-prefix").count("/")
+    folders = ["../" * steps for steps in range(1, depth + 1)]
+    listed = _read_git_text(directory, failure, "ls-tree", "--name-only", "-z", "HEAD", *folders) if folders else ""
+    return [path for path in listed.split("\0") if path.startswith("../")]
+
+
 def refuse_other_checkout(project: Path, directory: Path) -> None:
     """Raise RequestWrong if `directory` is in a clone or worktree of the project at another commit.
 

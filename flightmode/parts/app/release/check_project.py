@@ -106,12 +106,14 @@ def _find_image_warnings(config: Config, project: ProjectFiles, dockerfile: str,
     variables = {**app.environment, **read_app_secrets(config, home)}
     draft = describe_image(project, image, list_own_ports(), django_settings=variables.get(SETTINGS_VARIABLE, ""))
     yield from _warn_of_unreadable_files(draft)
-    if app.command == IMAGE_COMMAND:
-        if sign := image.find_development_sign(image.start_command):
-            yield f"The image starts a server for development: `{sign}`. Write one for production into app.command."
+    if app.command == IMAGE_COMMAND and (sign := image.find_development_sign(image.start_command)):
+        yield f"The image starts a server for development: `{sign}`. Write one for production into app.command."
+    if app.command == draft.command:
         if draft.port and config.entry.port not in (draft.port, *image.stage.ports):
             yield f"The image's port is {draft.port}, but entry.port is {config.entry.port}. Its server must use that."
         yield from draft.start_gaps
+    if draft.lacks_migration and not app.migrate:
+        yield draft.lacks_migration
     if draft.lacks_static and not app.build and not app.static:
         yield draft.lacks_static
     yield from _list_unstarted_work(config, draft)

@@ -5,9 +5,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
+from flightmode.parts.app.project.draft.compose_files import find_usual_file
 from flightmode.parts.app.project.draft.declared_images import DeclaredImage, list_declared_images
+from flightmode.parts.app.project.draft.value_kinds import DEVELOPMENT_COMMAND, DEVELOPMENT_NAME
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
-from flightmode.parts.app.project.rules.dockerfile import Stage, find_stage, format_command, read_stages, split_words
+from flightmode.parts.app.project.rules.dockerfile import Stage, find_stage, format_command, read_stages
 from flightmode.parts.app.project.rules.image_files import find_missing_source, trace_image_files
 
 _FILE: Final = r"(docker|container)file"
@@ -20,11 +22,6 @@ _USUAL_PATHS: Final = (
 )
 """Those that say most clearly that they are for production come first."""
 _ANY_PATH: Final = re.compile(rf"(^|/)({_FILE}([._-][\w-]+)?|[\w-]+\.{_FILE})$", re.IGNORECASE)
-_DEVELOPMENT_COMMAND: Final = re.compile(
-    r"\brunserver\w*|--reload(?![\w=-])|\bflask\b.* --debug\b|\bfastapi dev\b|\bnodemon\b"
-    r"|\b(p?npm|yarn|bun)( run)? (start:)?dev\b|\bsleep infinity\b|\btail -f /dev/null|^pytest\b"
-)
-_DEVELOPMENT_STAGE: Final = re.compile(r"(^|[_-])(dev|develop|development|devcontainer|local|tests?|lint|ci)($|[_-])")
 _PRODUCTION_STAGE: Final = re.compile(r"(^|[_-])(prod|production|release|runtime|final)($|[_-])")
 _OTHER_SERVICE: Final = re.compile(r"(^|/)(nginx[\w-]*|traefik|caddy|haproxy|postgres|postgis|redis|aws-cli)([:@]|$)")
 _BRANCHES: Final = re.compile(r"(?m)^\s*(if|case)\b")
@@ -47,7 +44,8 @@ class ProjectImage:
     def read_scripts(self, command: str) -> dict[str, str]:
         """Return the project's shell scripts that a command names, without their comments."""
         scripts = {}
-        for word in split_words(command):
+        # A word may be a script itself, as after `sh -c`.
+        for word in re.findall(r"[^\s;&|'\"]+", command):
             places = (word, f"/usr/local/bin/{word}", f"/usr/bin/{word}")
             for place in places:
                 content = self.files.files.get(self.files.path_from_root(place).lstrip("/"), b"")
@@ -59,7 +57,7 @@ class ProjectImage:
     def find_development_sign(self, command: str) -> str:
         """Return the words which show that a command is for development.  A script with branches may serve both."""
         scripts = (text for text in self.read_scripts(command).values() if not _BRANCHES.search(text))
-        sign = _DEVELOPMENT_COMMAND.search("\n".join((command, *scripts)))
+        sign = DEVELOPMENT_COMMAND.search("\n".join((command, *scripts)))
         return sign[0] if sign else ""
 
 
@@ -69,7 +67,10 @@ def list_dockerfiles(project: ProjectFiles) -> list[DeclaredImage]:
     usual = (path for pattern in _USUAL_PATHS for path in paths if re.fullmatch(pattern, path, re.IGNORECASE))
     declared = [image for image in list_declared_images(project) if project.has_file(image.dockerfile)]
     named = {image.dockerfile for image in declared}
-    return [*declared, *(DeclaredImage(path) for path in usual if path not in named)]
+    candidates = [*declared, *(DeclaredImage(path) for path in usual if path not in named)]
+    # The usual Compose file may be for development without a sign, so a name such as Dockerfile.prod says more.
+    usual_file = find_usual_file(project)
+    return sorted(candidates, key=lambda image: image.named_by in ("", usual_file) and "prod" not in image.dockerfile)
 
 
 def choose_dockerfile(project: ProjectFiles) -> tuple[ProjectImage | None, list[str]]:
@@ -95,9 +96,7 @@ def _describe_unusual_dockerfiles(project: ProjectFiles) -> list[str]:
     paths = [
         path
         for path in project.list_paths()
-        if _ANY_PATH.search(path)
-        and path not in candidates
-        and not _DEVELOPMENT_STAGE.search(re.sub("[./]", "-", path))
+        if _ANY_PATH.search(path) and path not in candidates and not DEVELOPMENT_NAME.search(re.sub("[./]", "-", path))
     ]
     if not paths:
         return []
@@ -140,9 +139,9 @@ def read_image(project: ProjectFiles, declared: DeclaredImage, *, is_target_fina
     `is_target_final` keeps the declared target even then.  Raises ProjectUnfit.
     """
     path = declared.dockerfile
-    stages = read_stages(project, path, declared.arguments)
+    stages = read_stages(project, path, {name: text for name, text in declared.arguments.items() if text is not None})
     stage = find_stage(stages, declared.target) or stages[-1]
-    is_for_development = _DEVELOPMENT_STAGE.search(stage.name) or _DEVELOPMENT_COMMAND.search(format_command(stage.cmd))
+    is_for_development = DEVELOPMENT_NAME.search(stage.name) or DEVELOPMENT_COMMAND.search(format_command(stage.cmd))
     if is_for_development and not is_target_final:
         named = [other for other in stages if _PRODUCTION_STAGE.search(other.name)]
         stage = named[-1] if named else stage
@@ -158,7 +157,7 @@ def find_objection(project: ProjectFiles, image: ProjectImage) -> str:
         return f"{declared.named_by} builds it in {declared.context}. Give that directory to --app"
     if missing := find_missing_source(project, stage):
         return f"it copies {missing}, which the commit lacks in the project's directory"
-    if "devcontainers/" in stage.base or _DEVELOPMENT_STAGE.search(stage.name):
+    if "devcontainers/" in stage.base or DEVELOPMENT_NAME.search(stage.name):
         return f"it is for development: {stage.name or stage.base}"
     if sign := image.find_development_sign(declared.web_command or image.start_command):
         return f"it is for development: `{sign}`"

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from flightmode.parts.app.project.draft.compose_syntax import as_list, interpolate, normalize_service, read_env_file
+from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.rules.yaml_documents import OverridingTable, read_yaml_documents
 
@@ -13,10 +15,11 @@ _BASE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "doc
 _WITH_COMMANDS: Final = re.compile(r"(docker-)?compose([.-]prod(uction)?)?\.ya?ml")
 _FOR_PRODUCTION: Final = re.compile(
     r"([\w-]+/){0,2}((docker-)?compose[._-])?prod(uction)?\.ya?ml|([\w-]+/)?prod(uction)?/(docker-)?compose\.ya?ml"
+    r"|(docker-)?compose[._-](deploy|live)\.ya?ml"
 )
+_USUAL_FOLDERS: Final = ("", "docker/", ".docker/", "deploy/", "deployment/")
 _COMPOSE_CONTENT: Final = re.compile(rb"(?ms)^(\xef\xbb\xbf)?services:.*\b(build|image|command|extends):")
 """Tells a Compose file from another program's production.yml, also if it can't be parsed."""
-_VARIABLE_WITH_DEFAULT: Final = re.compile(r"\$\{\w+:?-([^}]*)\}")
 _REMOTE_OR_VARIABLE: Final = re.compile(r"[:$]|^~")
 
 
@@ -28,11 +31,28 @@ def list_command_files(project: ProjectFiles) -> list[str]:
 def list_production_files(project: ProjectFiles) -> dict[str, str]:
     """Return each file for production, with the usual file beside it, or else with itself."""
     pairs = {}
-    for path in filter(_FOR_PRODUCTION.fullmatch, project.list_paths()):
+    for path in sorted(filter(_FOR_PRODUCTION.fullmatch, project.list_paths()), key=lambda path: "prod" not in path):
         if "compose" in path or _COMPOSE_CONTENT.search(project.files[project.path_from_root(path)]):
-            neighbours = (_locate(path, name) for name in _BASE_NAMES)
+            neighbours = (locate(path, name) for name in _BASE_NAMES)
             pairs[path] = next(filter(project.has_file, neighbours), path)
     return pairs
+
+
+def is_compose_file(path: str) -> bool:
+    """Whether the name is that of the usual Compose file, or of one for production."""
+    name = posixpath.basename(path)
+    return name in _BASE_NAMES or ("compose" in name and bool(_FOR_PRODUCTION.fullmatch(name)))
+
+
+def find_usual_file(project: ProjectFiles) -> str:
+    """Return the file that Compose reads without an option, or an empty text."""
+    return next(filter(project.has_file, (folder + name for folder in _USUAL_FOLDERS for name in _BASE_NAMES)), "")
+
+
+def find_override_file(project: ProjectFiles, usual: str) -> str:
+    """Return the file that Compose adds to the usual one, or an empty text."""
+    stem = usual.rpartition(".")[0]
+    return next(filter(project.has_file, (f"{stem}.override.yaml", f"{stem}.override.yml")), "")
 
 
 @dataclass(slots=True)
@@ -49,8 +69,8 @@ class ComposeReader:
             raise self.project.build_unreadable_error(path, "it includes itself")
         document = _read_document(self.project, path)
         included = dict[str, Any]()
-        for entry in _as_list(document.get("include")):
-            for name in _as_list(entry.get("path") if isinstance(entry, dict) else entry):
+        for entry in as_list(document.get("include")):
+            for name in as_list(entry.get("path") if isinstance(entry, dict) else entry):
                 if other := self._find_file(path, name):
                     services = self.read_services(other, (*includers, path))
                     moved = {key: _move(service, other, path) for key, service in services.items()}
@@ -80,7 +100,7 @@ class ComposeReader:
 
     def _find_file(self, path: str, name: object) -> str | None:
         """Return the file that the one at `path` names.  None if it is valid for the commit to lack it."""
-        other = _locate(path, _VARIABLE_WITH_DEFAULT.sub(r"\1", str(name)))
+        other = locate(path, interpolate(str(name), {}))
         if self.project.has_file(other):
             return other
         is_outside = self.project.path_from_root(other).startswith(("../", "/"))
@@ -98,32 +118,37 @@ def merge_settings(earlier: Any, later: Any) -> Any:
 
 
 def _read_document(project: ProjectFiles, path: str) -> dict[str, Any]:
-    """Return the file's documents as one, in which each service has the long form of `build`."""
+    """Return the file's documents as one, with each service in the form of compose_syntax.py."""
+    known = read_env_file(project, locate(path, ".env"))
+    if any(map(PLACEHOLDER_VALUE.search, known.values())):
+        # It is for development, and production has another one.
+        known = {}
     merged: dict[str, Any] = {"services": {}}
     for document in read_yaml_documents(project, path):
         services = document.get("services") or {}
         if not isinstance(services, dict) or not all(isinstance(value, dict | None) for value in services.values()):
             raise project.build_unreadable_error(path, "`services` must map each name to that service's settings")
-        for service in filter(None, services.values()):
-            if isinstance(service.get("build"), str):
-                service["build"] = {"context": service["build"]}
+        services = {name: service and normalize_service(service, known) for name, service in services.items()}
         merged = merge_settings(merged, document | {"services": services})
     return merged
 
 
 def _move(service: Any, source: str, target: str) -> Any:
     """Return a service of the file `source` as the file `target` would write it."""
-    build: Mapping[str, Any] = find_nested_table(service, "build")
-    if not build or posixpath.dirname(source) == posixpath.dirname(target):
+    if not service or posixpath.dirname(source) == posixpath.dirname(target):
         return service
-    context = posixpath.relpath(f"/{_locate(source, build.get('context', '.'))}", f"/{posixpath.dirname(target)}")
-    return {**service, "build": {**build, "context": context}}
+
+    def move(name: object) -> str:
+        return posixpath.relpath(f"/{locate(source, name)}", f"/{posixpath.dirname(target)}")
+
+    moved = dict(service)
+    if build := find_nested_table(service, "build"):
+        moved["build"] = build | {"context": move(build.get("context", "."))}
+    if env_files := find_nested_table(service, "env_file"):
+        moved["env_file"] = dict.fromkeys(map(move, env_files), True)
+    return moved
 
 
-def _locate(path: str, name: object) -> str:
+def locate(path: str, name: object) -> str:
     """Return the path of something that the file at `path` names."""
     return posixpath.normpath(posixpath.join(posixpath.dirname(path), str(name)))
-
-
-def _as_list(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value] if value else []

@@ -2,18 +2,18 @@
 
 import posixpath
 import re
-import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from flightmode.parts.app.project.draft.compose_files import list_production_files, merge_settings
-from flightmode.parts.app.project.draft.platform_files import read_compose_services, read_document
+from flightmode.parts.app.project.draft.compose_syntax import as_list, format_declared_command, format_scalar
+from flightmode.parts.app.project.draft.platform_files import read_document
+from flightmode.parts.app.project.draft.production_compose import list_compose_projects
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 
-_WEB: Final = re.compile(r"(^|[_-])(web|app|api|django|backend|server)$")
-_WORKER: Final = re.compile(r"worker|beat|schedul|cron|clock|queue|sidekiq|celery(?!.*flower)|huey|consumer")
-_RELEASE: Final = re.compile(r"migrat|^release$|prestart")
+WEB_NAME: Final = re.compile(r"(^|[_-])(web|app|api|django|backend|server)$")
+WORKER_NAME: Final = re.compile(r"worker|beat|schedul|cron|clock|queue|sidekiq|celery(?!.*flower)|huey|consumer")
+RELEASE_NAME: Final = re.compile(r"migrat|^release$|prestart")
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,23 +25,22 @@ class DeclaredImage:
     """The file that declares it.  It is empty for a Dockerfile that only has a usual name."""
     context: str = "."
     target: str = ""
-    arguments: Mapping[str, str] = field(default_factory=dict)
+    arguments: Mapping[str, str | None] = field(default_factory=dict)
+    """None stands for a value from the environment."""
     commands: Mapping[str, str] = field(default_factory=dict)
     """By the name of the process."""
+    variables: Mapping[str, str | None] = field(default_factory=dict)
+    """Those of a platform's file."""
+    is_from_compose: bool = False
 
     @property
-    def workers(self) -> dict[str, str]:
-        return {name: command for name, command in self.commands.items() if command and _WORKER.search(name)}
-
-    @property
-    def release_command(self) -> str:
-        return next((command for name, command in self.commands.items() if _RELEASE.search(name)), "")
+    def web_name(self) -> str:
+        names = [name for name in self.commands if not WORKER_NAME.search(name) and not RELEASE_NAME.search(name)]
+        return next(iter(names if len(names) == 1 else filter(WEB_NAME.search, names)), "")
 
     @property
     def web_command(self) -> str:
-        names = [name for name in self.commands if not _WORKER.search(name) and not _RELEASE.search(name)]
-        names = names if len(names) == 1 else list(filter(_WEB.search, names))
-        return self.commands[names[0]] if names else ""
+        return self.commands.get(self.web_name, "")
 
 
 def list_declared_images(project: ProjectFiles) -> list[DeclaredImage]:
@@ -55,7 +54,7 @@ def list_declared_images(project: ProjectFiles) -> list[DeclaredImage]:
         key = (image.named_by, image.dockerfile, image.target)
         first = merged.get(key, image)
         merged[key] = replace(first, commands={**first.commands, **image.commands})
-    return sorted(merged.values(), key=lambda image: not any(map(_WEB.search, image.commands)))
+    return sorted(merged.values(), key=lambda image: not any(map(WEB_NAME.search, image.commands)))
 
 
 def _read_fly(project: ProjectFiles) -> Iterator[DeclaredImage]:
@@ -70,7 +69,8 @@ def _read_fly(project: ProjectFiles) -> Iterator[DeclaredImage]:
         "fly.toml",
         target=str(build.get("build-target", "")),
         arguments=_read_arguments(build.get("args")),
-        commands={name: _format_command(command) for name, command in processes.items()},
+        commands={name: format_declared_command(command) for name, command in processes.items()},
+        variables={name: format_scalar(value) for name, value in find_nested_table(document, "env").items()},
     )
 
 
@@ -84,7 +84,7 @@ def _read_heroku(project: ProjectFiles) -> Iterator[DeclaredImage]:
     for name, process in {"web": "", **find_nested_table(document, "run"), "release": document.get("release")}.items():
         command = process.get("command") if isinstance(process, dict) else process
         is_one_line = isinstance(command, list) and len(command) == 1
-        commands[str(name)] = _format_command(command[0] if command and is_one_line else command)
+        commands[str(name)] = format_declared_command(command[0] if command and is_one_line else command)
     arguments = _read_arguments(find_nested_table(document, "build").get("config"))
     context = _join(posixpath.dirname(dockerfile))
     yield DeclaredImage(dockerfile, "heroku.yml", context, str(build.get("target", "")), arguments, commands)
@@ -97,49 +97,43 @@ def _read_render(project: ProjectFiles) -> Iterator[DeclaredImage]:
         if service.get("runtime", service.get("env")) != "docker" or kind not in ("web", "worker"):
             continue
         name = "web" if kind == "web" else f"{service.get('name', '')}".removesuffix("worker") + "-worker"
-        commands = {name.replace("--", "-"): _format_command(service.get("dockerCommand"))}
-        if release := _format_command(service.get("preDeployCommand")):
+        commands = {name.replace("--", "-"): format_declared_command(service.get("dockerCommand"))}
+        if release := format_declared_command(service.get("preDeployCommand")):
             commands["release"] = release
         root = service.get("rootDir", ".")
         dockerfile = _join(root, service.get("dockerfilePath", "Dockerfile"))
-        yield DeclaredImage(
-            dockerfile, "render.yaml", _join(root, service.get("dockerContext", ".")), commands=commands
-        )
+        context = _join(root, service.get("dockerContext", "."))
+        entries = (entry for entry in map(find_nested_table, as_list(service.get("envVars"))) if "key" in entry)
+        variables = {
+            str(entry["key"]): format_scalar(entry["value"]) if "value" in entry else None for entry in entries
+        }
+        yield DeclaredImage(dockerfile, "render.yaml", context, commands=commands, variables=variables)
 
 
 def _read_compose(project: ProjectFiles) -> Iterator[DeclaredImage]:
-    for path, base_path in list_production_files(project).items():
-        folder = posixpath.dirname(path)
-        base = read_compose_services(project, base_path)
-        for name, service in read_compose_services(project, path).items():
-            # A file for production often holds only what differs from the usual one.
-            inherited = None if "image" in find_nested_table(service) else base.get(name)
-            if not (build := find_nested_table(merge_settings(inherited, service), "build")):
-                continue
-            context = _join(folder, build.get("context", "."))
-            yield DeclaredImage(
-                _join(context, build.get("dockerfile", "Dockerfile")),
-                path,
-                context,
-                str(build.get("target", "")),
-                _read_arguments(build.get("args")),
-                {str(name): _format_command(service.get("command")).replace("$$", "$")},
-            )
+    for composed in list_compose_projects(project):
+        for service in composed.services:
+            if service.dockerfile and not composed.development_sign:
+                yield DeclaredImage(
+                    service.dockerfile,
+                    composed.path,
+                    service.context,
+                    service.target,
+                    _read_arguments(service.read_table("build").get("args")),
+                    {service.name: service.command},
+                    is_from_compose=True,
+                )
 
 
-def _read_arguments(declared: Any) -> dict[str, str]:
-    """Leave out the arguments whose values come from the environment."""
-    if isinstance(declared, list):
-        declared = dict(str(pair).split("=", 1) for pair in declared if "=" in str(pair))
-    values = {str(name): value for name, value in find_nested_table(declared).items() if value is not None}
-    texts = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in values.items()}
-    return {name: text for name, text in texts.items() if "$" not in text and text.isprintable()}
-
-
-def _format_command(command: object) -> str:
-    if isinstance(command, list):
-        command = shlex.join(map(str, command))
-    return " ".join(command.replace("\\\n", " ").split()) if isinstance(command, str) else ""
+def _read_arguments(declared: Any) -> dict[str, str | None]:
+    texts = {
+        str(name): value if value is None else format_scalar(value)
+        for name, value in find_nested_table(declared).items()
+    }
+    return {
+        name: text if text is not None and "$" not in text and text.isprintable() else None
+        for name, text in texts.items()
+    }
 
 
 def _join(*paths: object) -> str:

@@ -11,9 +11,15 @@ from typing import Final
 from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.draft import image_commands, production_env_overrides, service_url_variables
 from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
+from flightmode.parts.app.project.draft.declarations import Declarations, read_declarations
+from flightmode.parts.app.project.draft.declared_variables import (
+    PREDEFINED,
+    describe_declared_addresses,
+    describe_declared_variables,
+    translate_addresses,
+)
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.django import (
-    NOT_FOR_PRODUCTION,
     SETTINGS_VARIABLE,
     DjangoProject,
     describe_django,
@@ -24,7 +30,8 @@ from flightmode.parts.app.project.draft.env_variables import EnvVariableUse, fin
 from flightmode.parts.app.project.draft.extra_packages import describe_packages
 from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
 from flightmode.parts.app.project.draft.frontend import describe_frontend
-from flightmode.parts.app.project.draft.platform_files import describe_unread_files, find_production_value
+from flightmode.parts.app.project.draft.image_framework import describe_framework
+from flightmode.parts.app.project.draft.platform_files import describe_unread_files
 from flightmode.parts.app.project.draft.procfile import describe_declared_server, describe_procfile, read_procfile
 from flightmode.parts.app.project.draft.python_modules import ProjectModule, read_modules
 from flightmode.parts.app.project.draft.uninstalled_lists import warn_of_uninstalled_lists
@@ -33,8 +40,6 @@ from flightmode.parts.app.project.rules.choose_dependency_file import list_packa
 from flightmode.parts.app.project.rules.committed_files import UNREADABLE, ProjectFiles
 
 _REQUIRES_TLS: Final = re.compile(r"ssl_require\s*=\s*(?!False)\w|sslmode.{0,60}\brequire\b")
-_PREDEFINED: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
-"""Flightmode or systemd sets these."""
 
 
 def describe_project(
@@ -59,12 +64,27 @@ def describe_project(
     if not read_procfile(project):
         describe_workers(project, modules, packages, draft)
     warn_of_unstarted_work(project, packages, draft)
-    variables, reads_database = _describe_variables(project, django, modules, packages, domains, draft)
+    declared = read_declarations(project, None, draft)
+    _name_unused_processes(declared, draft)
+    variables, reads_database = _describe_variables(project, django, modules, packages, domains, declared, draft)
     _list_other_variables(variables, production_env_overrides.describe_dotenv(project, variables, draft), draft)
+    describe_declared_variables(declared.variables, declared.hosts, draft)
     uses_database = reads_database or any(re.search("^django$|sqlalchemy|sqlmodel", package) for package in packages)
     describe_packages(project, packages, draft, uses_database=uses_database)
     describe_frontend(project, draft)
     return draft
+
+
+def _name_unused_processes(declared: Declarations, draft: ProjectDescription) -> None:
+    """A build from source takes only those commands of a container that also work outside it."""
+    used = " ".join((*draft.workers.values(), *draft.migrate))
+    for process in declared.processes:
+        is_used = process.name in draft.workers or (process.command and process.command in used)
+        if process.role != "web" and not is_used:
+            key = "app.migrate" if process.role == "release" else "[app.workers]"
+            draft.left_out.append(
+                f"{process.label}. If you need it, add a command that works without a container to {key}."
+            )
 
 
 def describe_image(
@@ -76,38 +96,30 @@ def describe_image(
 ) -> ProjectDescription:
     """Draft the settings of [app] for an image, from the project's files as they lie in it.  Raises ProjectUnfit.
 
-    `own_ports` has the key of each port that Flightmode uses.
+    It adds to what the project declares only the values that belong to this cluster: addresses, the site's names, new
+    keys, and DEBUG turned off.  `own_ports` has the key of each port that Flightmode uses.
     """
-    draft = ProjectDescription(image.declared.dockerfile, image_commands.list_build_options(image))
+    draft = ProjectDescription(image.declared.dockerfile)
+    image_commands.describe_build_options(image, draft)
     describe_unread_files(project, draft)
     packages = _list_image_packages(project, image, draft)
     modules = read_modules(image.files)
-    image_commands.describe_declared_processes(project, image, draft)
-    chosen = django_settings or _find_image_settings(project, image)
-    django = find_django(image.files, modules, image_commands.read_start_text(image), chosen)
-    if django is not None:
-        describe_django(image.files, django, modules, packages, draft)
-    elif modules:
-        describe_flask_or_fastapi(image.files, modules, packages, draft)
-    if modules and not draft.workers:
-        is_in_place = image_commands.is_project_in_workdir(project, image)
-        describe_workers(project if is_in_place else image.files, modules, packages, draft)
-    warn_of_unstarted_work(project, packages, draft)
-    if not draft.command:
-        draft.guesses.append(
-            "No Django, Flask or FastAPI application was found below the image's WORKDIR. Left to you: its variables "
-            "besides PORT and DATABASE_URL, its workers, [app.static], and app.check_path if `/` is no page."
-        )
+    declared = read_declarations(project, image, draft)
+    processes = image_commands.describe_processes(project, image, declared, draft)
+    image_commands.warn_of_container_hosts(image, processes, declared.hosts, draft)
+    image_commands.describe_port(image, processes, own_ports, draft)
+    start = image_commands.read_start_text(image, draft)
+    chosen = django_settings or declared.find_value(SETTINGS_VARIABLE) or image.stage.env.get(SETTINGS_VARIABLE, "")
+    django = find_django(image.files, modules, start, "" if "$" in chosen else chosen, is_image=True)
+    describe_framework(image, django, modules, packages, draft)
+    warn_of_unstarted_work(project, packages, draft, start)
     # An image that installs the project as a package has its modules in a place that no COPY names.
     modules = modules or read_modules(project)
-    script_variables = image_commands.list_script_variables(image)
-    variables, _ = _describe_variables(project, django, modules, packages, domains, draft, script_variables)
+    in_commands = image_commands.list_command_variables(start, draft)
+    variables, _ = _describe_variables(project, django, modules, packages, domains, declared, draft, in_commands)
     in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, draft)
-    _list_other_variables(
-        [use for use in variables if use not in script_variables], in_dotenv | set(image.stage.env), draft
-    )
-    image_commands.adapt_commands(image, draft)
-    image_commands.describe_port(image, own_ports, draft)
+    _list_other_variables([use for use in variables if use not in in_commands], in_dotenv | set(image.stage.env), draft)
+    describe_declared_variables(declared.variables, declared.hosts, draft)
     if "CELERY_BROKER_URL" in draft.environment and "redis" in draft.python_packages:
         draft.gaps.append("Celery gets a queue in Redis, but the project does not list redis. Install it in the image.")
     draft.python_packages = []
@@ -127,17 +139,13 @@ def _list_image_packages(project: ProjectFiles, image: ProjectImage, draft: Proj
     return frozenset()
 
 
-def _find_image_settings(project: ProjectFiles, image: ProjectImage) -> str:
-    name = image.stage.env.get(SETTINGS_VARIABLE) or find_production_value(project, SETTINGS_VARIABLE)
-    return "" if "$" in name or NOT_FOR_PRODUCTION.search(name) else name
-
-
 def _describe_variables(
     project: ProjectFiles,
     django: DjangoProject | None,
     modules: dict[str, ProjectModule],
     packages: frozenset[str],
     domains: Sequence[str],
+    declared: Declarations,
     draft: ProjectDescription,
     script_variables: Sequence[EnvVariableUse] = (),
 ) -> tuple[list[EnvVariableUse], bool]:
@@ -146,7 +154,8 @@ def _describe_variables(
     source = "\n".join(module.text for module in settings)
     variables = [use for module in settings for use in find_variables(module)]
     read_by_code = {use.name for use in variables}
-    variables += (use for use in script_variables if use.name not in read_by_code)
+    in_files = (EnvVariableUse(each.name, default=each.text or None) for each in declared.variables)
+    variables += (use for use in (*script_variables, *in_files) if use.name not in read_by_code)
     if django is not None and uses_heroku_helper(django):
         variables += (EnvVariableUse(name) for name in ("DATABASE_URL", "SECRET_KEY"))
     elif "from_prefixed_env()" in source:
@@ -157,16 +166,19 @@ def _describe_variables(
     if _REQUIRES_TLS.search(source) or (django is not None and uses_heroku_helper(django)):
         draft.requires_tls = True
         draft.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
-    service_url_variables.describe_redis(variables, packages, source, draft)
+    addresses = translate_addresses(declared.variables, declared.hosts)
+    is_queue_declared = bool(draft.dockerfile) and "{queue.url}" in addresses.values()
+    service_url_variables.describe_redis(variables, packages, source, draft, is_queue_declared=is_queue_declared)
+    describe_declared_addresses(addresses, draft)
     service_url_variables.describe_site(variables, domains, draft)
     production_env_overrides.set_production_variables(variables, source, draft)
-    unset = [use for use in variables if use.name not in _PREDEFINED]
+    unset = [use for use in variables if use.name not in PREDEFINED]
     production_env_overrides.describe_declared_values(project, unset, draft)
     return variables, reads_database
 
 
 def _list_other_variables(variables: Sequence[EnvVariableUse], in_dotenv: set[str], draft: ProjectDescription) -> None:
-    known = {*_PREDEFINED, *draft.environment, *draft.generated, *in_dotenv}
+    known = {*PREDEFINED, *draft.environment, *draft.generated, *in_dotenv}
     others = [use for use in variables if use.name not in known]
     draft.needed = sorted({use.name for use in others if use.is_required})
     draft.optional = sorted({use.name for use in others} - set(draft.needed))

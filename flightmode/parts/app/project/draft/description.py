@@ -44,6 +44,8 @@ class ProjectDescription:
     """Warnings about an image that hold while its own CMD starts it."""
     lacks_static: str = ""
     """A warning about an image that holds until `app.build` is set."""
+    lacks_migration: str = ""
+    """A warning about an image that holds until `app.migrate` is set."""
     lacks_worker: str = ""
     """A warning that holds until [app.workers] has an entry."""
     lacks_jobs: str = ""
@@ -52,6 +54,8 @@ class ProjectDescription:
     """Whether it is a Django project that does not run a request again after a failover."""
     unreadable: list[str] = field(default_factory=list)
     """A sentence for each file that can't be parsed, so that the draft lacks what it declares."""
+    left_out: list[str] = field(default_factory=list)
+    """What the project declares and the draft lacks, each with the reason.  Only `init` shows them."""
     guesses: list[str] = field(default_factory=list)
     """A sentence for each decision, which `init` shows to the user."""
     gaps: list[str] = field(default_factory=list)

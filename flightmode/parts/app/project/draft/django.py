@@ -43,6 +43,8 @@ class DjangoProject:
     """The module that manage.py names."""
     settings: tuple[ProjectModule, ...]
     """That module and those from which it imports, in the order in which their assignments take effect."""
+    is_chosen: bool = False
+    """Whether a variable names the module, so that manage.py uses it too."""
 
     @property
     def root(self) -> str:
@@ -60,9 +62,12 @@ class DjangoProject:
 
 
 def find_django(
-    project: ProjectFiles, modules: dict[str, ProjectModule], command: str, chosen: str
+    project: ProjectFiles, modules: dict[str, ProjectModule], command: str, chosen: str, *, is_image: bool = False
 ) -> DjangoProject | None:
-    """Find the settings: those `chosen`, in the web command, declared, or for production."""
+    """Find the settings: those `chosen`, in the web command, declared, or for production.
+
+    Nothing is guessed for an image: its web server gets the default of its wsgi.py or asgi.py.
+    """
     managers = (module for module in modules.values() if posixpath.basename(module.path) == "manage.py")
     manage = next((candidate for candidate in managers if "django" in candidate.text.lower()), None)
     if manage is None:
@@ -71,13 +76,18 @@ def find_django(
     entries = [manage, *(entry for entry in modules.values() if entry.path.endswith(("wsgi.py", "asgi.py")))]
     default = next((match[1] for entry in entries if (match := _DEFAULT.search(entry.text))), "")
     named = _CHOSEN.search(command)
-    name = chosen or (named[1] if named else _guess_settings_module(project, modules, default, root))
+    name = chosen or (named[1] if named else "")
+    if not name and is_image:
+        servers = sorted(entries[1:], key=lambda entry: dotted_module_name(entry.path, root) not in command)
+        name = next((match[1] for entry in servers if (match := _DEFAULT.search(entry.text))), default)
+    elif not name:
+        name = _guess_settings_module(project, modules, default, root)
     module = find_module(modules, name, root) if name else None
     settings = _follow_imports(modules, module, root, set())
     if any(dotted_module_name(imported.path).endswith(_FOR_PRODUCTION) for imported in settings[:-1]):
         # A package's __init__.py may import either, by a variable.
         settings = [imported for imported in settings if not _OF_ANOTHER_STAGE.search(imported.path)]
-    return DjangoProject(manage.path, name, default, tuple(settings))
+    return DjangoProject(manage.path, name, default, tuple(settings), bool(chosen))
 
 
 def describe_django(

@@ -10,6 +10,7 @@ from typing import Any, Final
 from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.draft import compose_files
 from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.value_kinds import contains_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.rules.dockerfile import Stage, read_stages
 from flightmode.parts.app.project.rules.yaml_documents import read_yaml_documents
@@ -56,7 +57,7 @@ def _list_commands(project: ProjectFiles) -> Iterator[tuple[str, str, str]]:
         reset.update(name for name, service in services.items() if not service or service.get("command", "") is None)
     for path, name, value in declarations:
         command = _format_command(value.get("command") if isinstance(value, dict) else value)
-        if not _NOT_PORTABLE.search(command):
+        if not _NOT_PORTABLE.search(command) and not contains_secret(command):
             yield path, str(name), command
 
 
@@ -140,6 +141,8 @@ def describe_unread_files(project: ProjectFiles, draft: ProjectDescription) -> N
     """Name each file that the draft would use, and that can't be read completely."""
     production = compose_files.list_production_files(project)
     compose = {*compose_files.list_command_files(project), *production, *production.values()}
+    if not production and (usual := compose_files.find_usual_file(project)):
+        compose.update((usual, compose_files.find_override_file(project, usual)))
     reader = compose_files.ComposeReader(project)
     for path in project.list_paths():
         try:

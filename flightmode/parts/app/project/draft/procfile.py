@@ -7,11 +7,12 @@ from flightmode.errors import ProjectUnfit
 from flightmode.model.app.app_report import remove_beat_schedule
 from flightmode.parts.app.project.draft import platform_files
 from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.value_kinds import contains_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 
 _LINE: Final = re.compile(r"([\w.-]+)\s*:\s*(\S.*)")
 _STEP: Final = re.compile(r"""((?:[^;&'"]|'[^']*'|"[^"]*")+?)\s*(?:&&|;)\s*""")
-_MIGRATES: Final = re.compile(r"\bmigrate\b|\bdb upgrade\b|\balembic\b.*\bupgrade\b")
+MIGRATES: Final = re.compile(r"\bmigrate\b|\bdb upgrade\b|\balembic\b.*\bupgrade\b")
 _BUILDS: Final = re.compile(r"\b(collectstatic|compress|compilemessages|compile)\b")
 _FOR_DEVELOPMENT: Final = re.compile(r"\brunserver|\bflask\b.* run\b|\bfastapi dev\b")
 _RUNNER: Final = re.compile(r"(?<![\w/-])(?:poetry|pipenv|pdm|uv) run (?:--(?:frozen|no-\w+) )*")
@@ -34,6 +35,12 @@ _BINDS: Final = {
 def describe_procfile(project: ProjectFiles, draft: ProjectDescription) -> None:
     """Add the Procfile's web server, release command and workers."""
     processes = read_procfile(project)
+    for name in [name for name, command in processes.items() if contains_secret(command)]:
+        del processes[name]
+        draft.left_out.append(
+            f"the process {name} of the Procfile. Its command seems to contain a secret. "
+            "Move that to the secrets file, and write the command into [app]."
+        )
     if not processes:
         return
     draft.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
@@ -59,6 +66,11 @@ def describe_declared_server(project: ProjectFiles, draft: ProjectDescription) -
 
 
 def read_procfile(project: ProjectFiles) -> dict[str, str]:
+    """Return each process type's command for a build from source.  Raises ProjectUnfit."""
+    return {name: _remove_wrappers(project, command) for name, command in read_procfile_as_written(project).items()}
+
+
+def read_procfile_as_written(project: ProjectFiles) -> dict[str, str]:
     """Return each process type's command.  Raises ProjectUnfit."""
     paths = (path for path in project.list_paths() if path.lower() in ("procfile", "procfile.txt"))
     path = next(paths, "Procfile")
@@ -72,7 +84,7 @@ def read_procfile(project: ProjectFiles) -> dict[str, str]:
                 f"{path} has a line that is not NAME: COMMAND: {line}\n"
                 "Write it like `web: gunicorn shop.wsgi`, and commit."
             )
-        commands[parts[1].lower()] = _remove_wrappers(project, _remove_comment(parts[2]))
+        commands[parts[1].lower()] = _remove_comment(parts[2])
     return commands
 
 
@@ -130,10 +142,10 @@ def _inline_start_script(project: ProjectFiles, web: str, draft: ProjectDescript
     lines = [_remove_wrappers(project, _remove_comment(line.strip())) for line in text.split("\n")]
     lines = [line for line in lines if line and not re.match(r"#|set -|echo [^>|;&]*$", line)]
     is_plain = not re.search(r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines))
-    if lines and is_plain and all(_MIGRATES.search(line) or _BUILDS.search(line) for line in lines[:-1]):
+    if lines and is_plain and all(MIGRATES.search(line) or _BUILDS.search(line) for line in lines[:-1]):
         draft.guesses.append(f"The commands of {script[1]} are used in place of that script.")
         return " && ".join(line.removeprefix("exec ") for line in lines)
-    if any(_MIGRATES.search(line) or "collectstatic" in line for line in lines):
+    if any(MIGRATES.search(line) or "collectstatic" in line for line in lines):
         draft.guesses.append(
             f"{script[1]} migrates or builds at each start, on every machine, and the release is "
             "read-only. Write only its server into app.command, and the rest into app.migrate "
@@ -144,10 +156,10 @@ def _inline_start_script(project: ProjectFiles, web: str, draft: ProjectDescript
 
 def _extract_release_steps(web: str, draft: ProjectDescription) -> str:
     """Move migrations and builds out of the web command, which every machine runs at each start."""
-    while (step := _STEP.match(web)) and (_MIGRATES.search(step[1]) or _BUILDS.search(step[1])):
+    while (step := _STEP.match(web)) and (MIGRATES.search(step[1]) or _BUILDS.search(step[1])):
         key = "migrate"
         steps = draft.migrate
-        if not _MIGRATES.search(step[1]):
+        if not MIGRATES.search(step[1]):
             key = "build"
             steps = draft.build
         steps.append(step[1])

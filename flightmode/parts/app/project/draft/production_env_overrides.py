@@ -1,15 +1,14 @@
 """Keeps what a project has for development out of production: DEBUG, keys, a committed .env."""
 
-import io
 import re
 from collections.abc import Sequence
 from typing import Final
 
-from dotenv import dotenv_values
-
 from flightmode.parts.app.project.draft import platform_files
+from flightmode.parts.app.project.draft.compose_syntax import read_env_file
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
+from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.shell_template import sh
 
@@ -21,14 +20,14 @@ _RANDOM: Final = re.compile(
 """Not every …_SECRET_KEY: that of a bucket or of a payment service is the user's to give."""
 _STAGE: Final = re.compile(r"((DJANGO|FLASK|FASTAPI|APP)_)?(ENV|ENVIRONMENT|STAGE)|FLASK_CONFIG")
 """The mode of another service, such as PAYPAL_ENV, is the user's to choose."""
-_PLACEHOLDER: Final = re.compile(
-    r"localhost|127\.0\.0\.1|example\.|change.?(this|me)|sqlite|^(dev|development|local)$", re.IGNORECASE
-)
 _SECRET: Final = re.compile(r"SECRET|PASS|TOKEN|KEY|DSN|_UR[LI]")
 
 
 def set_production_variables(variables: Sequence[EnvVariableUse], source: str, draft: ProjectDescription) -> None:
-    """Switch debugging off, choose production's configuration, and name the keys to generate."""
+    """Switch debugging off, choose production's configuration, and name the keys to generate.
+
+    An image chooses its own configuration.
+    """
     for variable in variables:
         if variable.name in draft.environment or variable.name in draft.generated:
             continue
@@ -37,6 +36,8 @@ def set_production_variables(variables: Sequence[EnvVariableUse], source: str, d
         if _RANDOM.fullmatch(variable.name) or is_own:
             if not variable.name.endswith(("_FILE", "_PATH")):
                 draft.generated.append(variable.name)
+        elif draft.dockerfile and not variable.name.endswith("DEBUG"):
+            continue
         elif (value := _choose_production_value(variable, source)) is not None:
             draft.environment[variable.name] = value
 
@@ -72,13 +73,13 @@ def describe_declared_values(
     """Set the variables that the code takes for granted, because its image or platform has them."""
     known = {*draft.environment, *draft.generated}
     draft.generated += (name for name in platform_files.list_random_secrets(project) if name not in known)
-    for variable in variables:
+    for variable in () if draft.dockerfile else variables:
         is_expected = variable.is_required or f"environ['{variable.name}']" in variable.code
         is_set = variable.name in (*draft.environment, *draft.generated)
         if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", variable.name):
             continue
         value = platform_files.find_production_value(project, variable.name)
-        if re.fullmatch(r"\w[\w.-]*", value) and not _PLACEHOLDER.search(value):
+        if re.fullmatch(r"\w[\w.-]*", value) and not PLACEHOLDER_VALUE.search(value):
             draft.environment[variable.name] = value
 
 
@@ -91,21 +92,20 @@ def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], 
     required = {variable.name for variable in variables if variable.is_required}
     above = "../" * len(project.directory.split("/")) if project.directory != "." else ""
     for path in filter(project.has_file, dict.fromkeys((".env", f"{above}.env", ".flaskenv"))):
-        text = io.StringIO(project.read_text(path))
-        values = {name: value or "" for name, value in dotenv_values(stream=text, interpolate=False).items()}
+        values = read_env_file(project, path)
         local = {
             name
             for name, value in values.items()
-            if _PLACEHOLDER.search(value) or (name.endswith("DEBUG") and value in _OPPOSITES)
+            if PLACEHOLDER_VALUE.search(value) or (name.endswith("DEBUG") and value in _OPPOSITES)
         }
         if not local:
             staying |= values.keys()
             continue
         if draft.dockerfile:
             draft.gaps.append(f"{path} is for development, and the image would have it. Add it to .dockerignore.")
-        else:
-            draft.build.insert(0, sh(t"rm -f {path}"))
-            draft.guesses.append(f"{path} is in git and is for development, so the build removes it.")
+            continue
+        draft.build.insert(0, sh(t"rm -f {path}"))
+        draft.guesses.append(f"{path} is in git and is for development, so the build removes it.")
         for name in sorted(required & values.keys() - local - {*draft.generated}):
             if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):
                 draft.environment.setdefault(name, values[name])

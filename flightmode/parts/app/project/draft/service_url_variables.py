@@ -107,9 +107,17 @@ def choose_url_scheme(packages: frozenset[str], source: str) -> str:
 
 
 def describe_redis(
-    variables: Sequence[EnvVariableUse], packages: frozenset[str], source: str, draft: ProjectDescription
+    variables: Sequence[EnvVariableUse],
+    packages: frozenset[str],
+    source: str,
+    draft: ProjectDescription,
+    *,
+    is_queue_declared: bool,
 ) -> None:
-    """Point the variables at the queue and the cache, if the project can't do without Redis."""
+    """Point the variables at the queue and the cache, if the project can't do without Redis.
+
+    With `is_queue_declared`, the project has its own variable for the queue, and gets no other.
+    """
     redis_variables = [use for use in variables if re.search("REDIS|VALKEY|CACHE_URL", use.name)]
     is_expected = any(
         use.is_required or re.match(r"redis|localhost|127\.", use.default or "") for use in redis_variables
@@ -128,11 +136,11 @@ def describe_redis(
             is_prefix = part == "url" and _appends_database(variable.name, source)
             values[variable.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
     # Celery and RQ read these themselves.
-    if "celery" in packages:
+    if "celery" in packages and not is_queue_declared:
         values["CELERY_BROKER_URL"] = "{queue.url}"
         if _RESULTS_IN_REDIS.search(source):
             values["CELERY_RESULT_BACKEND"] = "{queue.url}"
-    if "rq" in packages:
+    if "rq" in packages and not is_queue_declared:
         values["RQ_REDIS_URL"] = _choose_rq_url(values)
     draft.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
     if "celery" in packages:

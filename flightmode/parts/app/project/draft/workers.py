@@ -37,9 +37,15 @@ def describe_workers(
         draft.guesses.append(f"These workers were found: {', '.join(draft.workers)}.")
 
 
-def warn_of_unstarted_work(project: ProjectFiles, packages: frozenset[str], draft: ProjectDescription) -> None:
-    """`deploy` sees neither a queue that is first used in a request, nor another system's schedule."""
-    if not draft.workers and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
+def warn_of_unstarted_work(
+    project: ProjectFiles, packages: frozenset[str], draft: ProjectDescription, start: str = ""
+) -> None:
+    """`deploy` sees neither a queue that is first used in a request, nor another system's schedule.
+
+    `start` is the text of an image's start script, which may start the worker itself.
+    """
+    has_worker = draft.workers or re.search(r"\bcelery\b.* worker\b|\b(rq ?worker|dramatiq|run_huey|arq)\b", start)
+    if not has_worker and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
         draft.lacks_worker = "The project has a task queue. Add its worker to [app.workers]."
     named = [
         path for path in project.list_paths() if re.search(r"[./](timer|cron|crontab)$|/cron\.(d/|yaml)", f"/{path}")

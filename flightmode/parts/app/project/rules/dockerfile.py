@@ -42,6 +42,7 @@ class Stage:
     env: dict[str, str] = field(default_factory=dict)
     arguments: dict[str, str] = field(default_factory=dict)
     ports: tuple[int, ...] = ()
+    volumes: tuple[str, ...] = ()
     entrypoint: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
     runs: tuple[str, ...] = ()
@@ -190,6 +191,8 @@ def _apply_instruction(stage: Stage, word: str, text: str, earlier: list[Stage])
     elif word == "EXPOSE":
         ports = (re.fullmatch(r"(\d{1,5})(?::\d+|-\d+)?(/tcp)?", port.lower()) for port in split_words(text))
         stage.ports += tuple(int(port[1]) for port in ports if port and 0 < int(port[1]) < 2**16)
+    elif word == "VOLUME":
+        stage.volumes += tuple(_resolve(stage, path) for path in _parse_json_form(text) or split_words(text))
     elif word == "ENV" and (words := split_words(text)):
         if "=" in words[0]:
             stage.env.update(pair.partition("=")[::2] for pair in words)

@@ -1,5 +1,6 @@
 """Parses a project's YAML files as Compose and the platforms do, where PyYAML's defaults would refuse them."""
 
+import re
 from typing import Any
 
 import yaml
@@ -12,6 +13,10 @@ _SafeLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 class OverridingTable(dict[str, Any]):
     """A mapping with Compose's tag `!override`.  It replaces an earlier one, and is not merged with it."""
+
+
+class OverridingList(list[Any]):
+    """A list with that tag."""
 
 
 class _Composer(yaml.composer.Composer):  # type: ignore[misc]
@@ -34,12 +39,24 @@ def _construct_tagged(loader: _Loader, node: Any) -> object:
         table = {str(key): value for key, value in loader.construct_mapping(node, deep=True).items()}
         return OverridingTable(table) if node.tag == "!override" else table
     if isinstance(node, yaml.SequenceNode):
-        return loader.construct_sequence(node, deep=True)
+        entries = loader.construct_sequence(node, deep=True)
+        return OverridingList(entries) if node.tag == "!override" else entries
     return loader.construct_scalar(node)
+
+
+def _construct_plain(loader: _Loader, node: Any) -> object:
+    """A value keeps its spelling.  PyYAML would make `no` false, `3.10` 3.1, and the ports `22:22` one number."""
+    text = str(loader.construct_scalar(node))
+    if text in ("true", "false"):
+        return text == "true"
+    return int(text) if re.fullmatch("0|-?[1-9][0-9]{0,17}", text) else text
 
 
 _Loader.add_constructor(None, _construct_tagged)
 _Loader.add_constructor("!reset", lambda _loader, _node: None)
+_Loader.add_constructor("tag:yaml.org,2002:bool", _construct_plain)
+_Loader.add_constructor("tag:yaml.org,2002:int", _construct_plain)
+_Loader.add_constructor("tag:yaml.org,2002:float", _construct_plain)
 # YAML 1.2 has neither type, so `2027-13-45` and `=` are text.
 _Loader.add_constructor("tag:yaml.org,2002:timestamp", _Loader.construct_yaml_str)
 _Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)

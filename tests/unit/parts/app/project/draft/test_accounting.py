@@ -1,0 +1,266 @@
+"""What a project declares is carried over or named as left out, and an image gets no command that nobody declares."""
+
+import json
+from collections.abc import Mapping
+
+import pytest
+
+from flightmode.parts.app.project.draft.choose_dockerfile import choose_dockerfile
+from flightmode.parts.app.project.draft.describe_project import describe_image
+from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from tests.unit.parts.app.project.draft.shapes import DJANGO, FLASK, describe
+
+BASE = "FROM python\nWORKDIR /app\nCOPY . .\n"
+SERVES = f'{BASE}CMD ["serve"]\n'
+WEB = "services:\n  web:\n    build: .\n"
+STORES = "  pg: {image: 'postgres:18'}\n  kv: {image: 'valkey/valkey:9'}\n  find: {image: opensearch}\n"
+
+
+def draft_image(files: Mapping[str, str]) -> ProjectDescription:
+    project = ProjectFiles({path: text.encode() for path, text in {"Dockerfile": SERVES, **files}.items()})
+    image, reasons = choose_dockerfile(project)
+    assert image, reasons
+    draft = describe_image(project, image, {}, ("a.test",))
+    assert not draft.unreadable
+    return draft
+
+
+def said(draft: ProjectDescription) -> str:
+    return "\n".join((*draft.left_out, *draft.gaps, *draft.start_gaps))
+
+
+def test_a_start_script_runs_as_written() -> None:
+    script = "#!/bin/bash\n./manage.py migrate\npython alerts.py &\ngunicorn site_.wsgi &\nwait -n"
+    files = {"Dockerfile": f"{BASE}CMD ./go.sh", "go.sh": script, "uwsgi.ini": "attach-daemon = ./manage.py send"}
+    draft = draft_image(DJANGO | files)
+    assert (draft.command, draft.entrypoint, draft.migrate, draft.workers) == ("{cmd}", None, [], {})
+    assert ("gunicorn" in said(draft), draft.lacks_migration) == (False, "")
+
+
+def test_static_files_that_the_start_collects_are_served() -> None:
+    files = {
+        "Dockerfile": f"{BASE}RUN chmod +x go.sh",
+        "compose.prod.yaml": f"{WEB}    command: /app/go.sh",
+        "go.sh": "poetry run python manage.py collectstatic --no-input > /dev/null\nexec gunicorn -b :5000 site_.wsgi",
+    }
+    draft = draft_image(DJANGO | files)
+    assert (draft.command, draft.port, draft.static) == ("/app/go.sh", 5000, {"/static/": "collected"})
+    assert draft.build == ["poetry run python manage.py collectstatic --no-input"]
+
+
+def test_the_image_chooses_its_own_settings() -> None:
+    files = {
+        "Dockerfile": f"{SERVES}COPY real.in real.py",
+        "real.in": 'TOKEN = os.environ["MAP_TOKEN"]\nSTAGE = os.getenv("ENV", "dev")\nX = os.getenv("DYNO")',
+        "site_/wsgi.py": 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "real")',
+    }
+    draft = draft_image(DJANGO | files)
+    assert (draft.environment, draft.needed, draft.migrate) == ({}, ["MAP_TOKEN"], [])
+    assert "--settings real" in draft.lacks_migration
+
+
+def test_an_image_gets_no_guessed_server_or_worker() -> None:
+    draft = draft_image(FLASK | {"Dockerfile": BASE})
+    assert (draft.command, draft.workers, "FLASK_APP" in draft.environment) == ("{cmd}", {}, False)
+    assert ("has no CMD" in said(draft), bool(draft.lacks_worker)) == (True, True)
+
+
+def test_each_service_is_carried_over_or_named() -> None:
+    compose = f"""
+x-app: &app {{build: ., image: hats}}
+services:
+  fill: {{<<: *app, command: ./fill, depends_on: [schema]}}
+  site:
+    <<: *app
+    ports: ["80:7000"]
+    depends_on: {{fill: {{condition: service_completed_successfully}}}}
+  schema: {{<<: *app, command: [alembic, upgrade, head]}}
+  outbox: {{image: hats, command: ./send --every 5}}
+  tick: {{<<: *app, command: celery beat -S db}}
+  watch: {{<<: *app, command: celery flower}}
+  report: {{<<: *app, command: ./report, profiles: [tools]}}
+  first: {{<<: *app, command: ./first, restart: no}}
+{STORES}"""
+    draft = draft_image({"compose.yaml": compose, "Procfile": "mail: ./mail", "main.go": ""})
+    assert (draft.command, draft.port, draft.migrate) == ("{cmd}", 7000, ["alembic upgrade head", "./fill"])
+    assert (draft.workers, draft.run_once) == ({"outbox": "./send --every 5", "tick": "celery beat -S db"}, ["tick"])
+    assert [text.split()[2] for text in draft.left_out] == ["watch", "report", "first", "find", "mail"]
+    assert all(any(f"service {name} " in guess for guess in draft.guesses) for name in ("pg", "kv"))
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.yaml": f"{WEB}    environment: {{SIZE: 1.10, SIGNUP: no}}"},
+        {"compose.yaml": "\ufeff" + f"{WEB}    environment:\n    - SIZE=1.10\n    - SIGNUP=no\n".replace("\n", "\r\n")},
+        {"compose.yaml": f"x-e: &e {{SIZE: '1.10'}}\n{WEB}    environment: {{<<: *e, SIGNUP: '${{A:-${{B-no}}}}'}}"},
+        {"compose.yaml": f"{WEB}    env_file: a.env", "a.env": '\ufeffexport SIZE="1.10"\r\nSIGNUP=no # why\r\n'},
+        {"compose.yaml": f"{WEB}    env_file: [{{path: a}}]\n    environment: [SIZE=1.10]", "a": "SIZE=2\nSIGNUP=no"},
+        {"compose.yaml": f"{WEB}    environment: [SIZE=$S, 'SIGNUP=${{U:?}}']", ".env": "S=1.10\nU=no"},
+        {
+            "compose.yaml": f"{WEB}    environment: [SIZE=2, SIGNUP=no]",
+            "compose.prod.yaml": "services:\n  web:\n    environment: {SIZE: 1.10}",
+        },
+        {
+            "compose.yaml": f"{WEB}    environment: [TRACE=1]",
+            "compose.override.yml": "services:\n  web:\n    environment: !override [SIZE=1.10, SIGNUP=no]",
+        },
+        {
+            "compose.yaml": f"{WEB}    environment: [SIZE=1.10, SIGNUP=no]",
+            "compose.override.yaml": "services:\n  web: {volumes: ['.:/app'], environment: [SIZE=2]}",
+        },
+        {
+            "compose.yaml": f"{WEB}    environment: [TRACE=1]",
+            "compose.prod.yaml": f"{WEB}    environment: [SIZE=1.10, SIGNUP=no]",
+        },
+        {
+            "compose.yaml": f"{WEB}    extends: {{file: ops/b.yml, service: b}}",
+            "ops/b.yml": "services:\n  b: {env_file: a}",
+            "ops/a": "SIZE=1.10\nSIGNUP=no",
+        },
+        {"app.json": '{"env": {"SIZE": "1.10", "SIGNUP": {"value": "no"}}}'},
+        {"fly.toml": '[env]\nSIZE = "1.10"\nSIGNUP = "no"'},
+    ],
+)
+def test_variables_are_read_in_each_form(files: dict[str, str]) -> None:
+    assert draft_image(files).environment == {"SIZE": "1.10", "SIGNUP": "no"}
+
+
+def test_addresses_lead_to_the_cluster() -> None:
+    variables = {
+        "STORE": "postgresql+asyncpg://hats:${DB_PASSWORD}@pg/hats",
+        "BUS": "redis://:hunter2@kv:6379/1",
+        "PAGE_CACHE": "redis://kv",
+        "LOCK_HOST": "kv",
+        "LOCK_PORT": "6379",
+        "SEARCH": "http://find:9200",
+    }
+    draft = draft_image({"compose.yaml": f"{WEB}    environment: {json.dumps(variables)}\n{STORES}"})
+    assert draft.environment == {
+        "STORE": "postgresql+asyncpg://{database.location}",
+        "BUS": "{queue.url}",
+        "PAGE_CACHE": "{cache.url}",
+        "LOCK_HOST": "{queue.host}",
+        "LOCK_PORT": "{queue.port}",
+    }
+    assert (draft.uses_redis, "variable SEARCH" in said(draft)) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("service", "named"),
+    [
+        ("environment: [MAIL_PASSWORD=hunter2]", "MAIL_PASSWORD"),
+        ("environment: ['STRIPE_APIKEY=${K:-hunter2}']", "STRIPE_APIKEY"),
+        ("environment: ['MAP=${MAP_TOKEN:-hunter2}']", "MAP"),
+        ("environment: ['MAIL=smtp://jo:hunter2@mail.test']", "MAIL"),
+        ("environment: ['FEED=https://feed.test/?token=hunter2']", "FEED"),
+        ("environment: [STRIPE=sk_live_hunter2AbCdEfGh1234]", "STRIPE"),
+        ("command: serve --password hunter2", "service web"),
+        ("command: sh -c 'API_KEY=hunter2 serve'", "service web"),
+        ("build: {args: [NPM_TOKEN=hunter2]}", "NPM_TOKEN"),
+    ],
+)
+def test_a_secret_is_named_and_never_copied(service: str, named: str) -> None:
+    draft = draft_image({"compose.yaml": WEB, "compose.prod.yaml": f"services:\n  web:\n    {service}"})
+    assert (named in said(draft), "hunter2" in repr(draft)) == (True, False)
+
+
+@pytest.mark.parametrize("command", ["gunicorn auth:app --keyfile k", "serve shop2024backends --token $TOKEN"])
+def test_a_command_that_only_mentions_secrets_is_kept(command: str) -> None:
+    assert draft_image({"Dockerfile": BASE, "Procfile": f"web: {command}"}).command == command
+
+
+def test_a_build_from_source_copies_no_secret_of_a_command() -> None:
+    draft = describe(FLASK | {"Procfile": "mail: API_KEY=hunter2 send"})
+    assert ("process mail" in said(draft), "hunter2" in repr(draft)) == (True, False)
+
+
+def test_a_service_with_the_published_image_is_the_application() -> None:
+    compose = "services:\n  mine: {image: 'jo/hats:2', environment: [SIZE=1]}\n  tool: {image: adminer}"
+    draft = draft_image(FLASK | {"docker/compose.yaml": compose})
+    assert (draft.environment["SIZE"], [text.split()[2] for text in draft.left_out]) == ("1", ["tool"])
+
+
+def test_variables_without_a_usable_value_are_named() -> None:
+    variables = "[REGION, 'TEAM=${TEAM}', 'SHAPE={a.b}', 'API=http://localhost', PORT=80, TOKEN_DAYS=7, COST=$$5]"
+    draft = draft_image({"compose.yaml": f"{WEB}    env_file: live.env\n    environment: {variables}"})
+    assert (draft.environment, draft.needed) == ({"TOKEN_DAYS": "7", "COST": "$5"}, ["REGION", "TEAM"])
+    assert all(name in said(draft) for name in ("REGION", "TEAM", "SHAPE", "API", "PORT", "live.env"))
+
+
+def test_a_workers_own_variable_does_not_reach_the_web_server() -> None:
+    files = {"compose.yaml": f"{WEB}  jobs: {{build: ., command: ./jobs, environment: [ROLE=slow jobs]}}"}
+    draft = draft_image(files)
+    assert (draft.environment, draft.workers) == ({}, {"jobs": "env 'ROLE=slow jobs' ./jobs"})
+    draft = draft_image(files | {"Dockerfile": f'{BASE}ENTRYPOINT ["/enter"]'})
+    assert (draft.workers, "ROLE" in said(draft)) == ({"jobs": "./jobs"}, True)
+
+
+def test_each_process_keeps_its_entrypoint() -> None:
+    compose = f"{WEB}  jobs: {{build: ., entrypoint: [], command: ./jobs}}"
+    draft = draft_image({"Dockerfile": f'{SERVES}ENTRYPOINT ["/enter"]', "compose.yaml": compose})
+    assert (draft.entrypoint, draft.command, draft.workers) == ([], "/enter serve", {"jobs": "./jobs"})
+
+
+@pytest.mark.parametrize(
+    ("declared", "command"),
+    [
+        (">\n      sh -c 'a &&\n        b'", "sh -c 'a && b'"),
+        ("\n    - sh\n    - -c\n    - |\n      # why\n      a &\n      b $$X\n      c", "sh -c 'a & b $X; c'"),
+        ("[run, '--team=${TEAM}', '${N:-2}']", 'run "--team=${TEAM}" 2'),
+    ],
+)
+def test_a_command_becomes_one_line_with_the_same_meaning(declared: str, command: str) -> None:
+    assert draft_image({"compose.yaml": f"{WEB}    command: {declared}"}).command == command
+
+
+def test_a_command_that_needs_another_container_is_named() -> None:
+    assert "the host pg" in said(draft_image({"compose.yaml": f"{WEB}    command: wait-for pg:5432 serve\n{STORES}"}))
+
+
+def test_a_script_that_needs_another_container_is_named() -> None:
+    files = {"compose.yaml": f"{WEB}    command: sh -c './go.sh; serve'\n{STORES}", "go.sh": "nc -z pg 5432"}
+    assert "./go.sh uses the host pg" in said(draft_image(files))
+
+
+def test_a_wait_for_another_container_does_not_block_the_images_command() -> None:
+    command = "bash -c 'until </dev/tcp/pg/5432; do sleep 2; done; serve'"
+    draft = draft_image({"compose.yaml": f"{WEB}    command: {command}\n    ports: [7000]\n{STORES}"})
+    assert (draft.command, draft.port, draft.gaps) == ("{cmd}", 7000, [])
+
+
+def test_each_volume_is_named() -> None:
+    volumes = "['media:/a:rw', {type: volume, source: b, target: /b}, /c, './a.ini:/etc/a.ini:ro']"
+    files = {"Dockerfile": f'{SERVES}VOLUME ["/a", "/d"]', "compose.yaml": f"{WEB}    volumes: {volumes}", "a.ini": ""}
+    left_out = draft_image(files).left_out
+    assert "the mount of a.ini at /etc/a.ini" in left_out[0]
+    assert sorted(text.split()[2] for text in left_out[1:]) == ["/a", "/b", "/c", "/d"]
+    assert all("docs/how-to/uploads.md" in text for text in left_out)
+
+
+def test_a_file_for_development_gives_only_workers_and_addresses() -> None:
+    web = f"{WEB}    command: ./debug\n    volumes: ['.:/app']\n    environment: [TRACE=1, 'BUS=redis://kv']\n"
+    draft = draft_image({"compose.yaml": f"{web}  jobs: {{build: ., command: ./jobs}}\n{STORES}"})
+    assert (draft.command, draft.workers, draft.environment) == ("{cmd}", {"jobs": "./jobs"}, {"BUS": "{queue.url}"})
+    assert "variable TRACE" in said(draft)
+
+
+def test_the_procfile_and_app_json_are_accounted_for() -> None:
+    manifest = {
+        "env": {"TEAM": {"description": "yours"}, "PEPPER": {"generator": "secret"}},
+        "addons": ["heroku-postgresql:mini", {"plan": "heroku-redis"}, "sendgrid"],
+        "scripts": {"postdeploy": "./seed"},
+    }
+    files = {"app.json": json.dumps(manifest), "Procfile": "web: gunicorn a\nrelease: uv run up\nmail: uv run mail"}
+    image = draft_image(FLASK | files)
+    assert (image.command, image.migrate, image.workers) == ("{cmd}", ["uv run up"], {"mail": "uv run mail"})
+    assert "the process web of the Procfile" in said(image)
+    for draft in (image, describe(FLASK | files)):
+        assert (draft.environment["REDIS_URL"], draft.needed) == ("{queue.url}", ["TEAM"])
+        assert ("sendgrid" in said(draft), "postdeploy" in said(draft), "PEPPER" in draft.generated) == (True,) * 3
+
+
+def test_a_build_from_source_names_the_services_that_it_does_not_run() -> None:
+    draft = describe(FLASK | {"compose.prod.yaml": f"{WEB}  sync: {{build: ., command: /app/sync}}"})
+    assert "the service sync of compose.prod.yaml" in said(draft)
