@@ -6,7 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from flightmode.parts.app.project.draft.compose_syntax import as_list, interpolate, normalize_service, read_env_file
+from flightmode.parts.app.project.draft.compose_syntax import (
+    as_list,
+    interpolate,
+    interpolate_env_file,
+    normalize_service,
+)
 from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.rules.yaml_documents import OverridingTable, read_yaml_documents
@@ -117,12 +122,15 @@ def merge_settings(earlier: Any, later: Any) -> Any:
     return earlier | {key: merge_settings(earlier.get(key), value) for key, value in later.items()}
 
 
+def read_known_variables(project: ProjectFiles, path: str) -> dict[str, str]:
+    """Return the variables of the .env beside a Compose file, unless that is for development.  Raises ProjectUnfit."""
+    known = interpolate_env_file(project, locate(path, ".env"), {})
+    return {} if any(map(PLACEHOLDER_VALUE.search, known.values())) else known
+
+
 def _read_document(project: ProjectFiles, path: str) -> dict[str, Any]:
     """Return the file's documents as one, with each service in the form of compose_syntax.py."""
-    known = read_env_file(project, locate(path, ".env"))
-    if any(map(PLACEHOLDER_VALUE.search, known.values())):
-        # It is for development, and production has another one.
-        known = {}
+    known = read_known_variables(project, path)
     merged: dict[str, Any] = {"services": {}}
     for document in read_yaml_documents(project, path):
         services = document.get("services") or {}

@@ -11,13 +11,16 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from dotenv import dotenv_values
+from dotenv.parser import parse_stream
 
 from flightmode.parts.app.project.draft.value_kinds import is_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.parts.app.project.rules.dockerfile import split_words
 from flightmode.parts.app.project.rules.yaml_documents import OverridingList, OverridingTable
 
-_REFERENCE: Final = re.compile(r"\$\$|\$(\w+)|\$\{(\w+)(?:(:?[-+?])((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*))?\}")
+_REFERENCE: Final = re.compile(
+    r"\$([A-Za-z_]\w*)|\$\{(\w+)(?:(:?[-+?])((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*))?\}|\$\$|\$(?!\{)"
+)
 _CONTINUES: Final = re.compile(r"(^|[;&|{(]|\b(do|then|else|in))$")
 """The ends of a script's line after which a semicolon would be wrong."""
 
@@ -80,14 +83,17 @@ def _index(declared: object, read_entry: Callable[[object], tuple[str, object]])
 
 
 def interpolate(text: str, known: Mapping[str, str]) -> str:
-    """Replace each reference by its value or its default.  That of a secret stays a reference."""
+    """Replace each reference by its value or its default.  That of a secret stays a reference.
+
+    The values of `known` are interpolated already.
+    """
 
     def look_up(reference: re.Match[str]) -> str:
         name = reference[1] or reference[2]
         if not name:
             return "$$"
         operator = reference[3] or ""
-        value = known[name].replace("$", "$$") if name in known else None
+        value = known.get(name)
         is_set = bool(value) if operator.startswith(":") else value is not None
         if operator.endswith("+"):
             return interpolate(reference[4], known) if is_set else ""
@@ -109,11 +115,27 @@ def read_env_file(project: ProjectFiles, path: str) -> dict[str, str]:
     return {name: value or "" for name, value in values.items()}
 
 
+def interpolate_env_file(project: ProjectFiles, path: str, known: Mapping[str, str]) -> dict[str, str]:
+    """Return a file's variables as Compose reads them: a line may use earlier ones.  Raises ProjectUnfit."""
+    values = dict[str, str]()
+    for line in parse_stream(io.StringIO(project.read_text(path))):
+        if line.key and line.value is not None:
+            is_literal = line.original.string.partition("=")[2].lstrip().startswith("'")
+            values[line.key] = (
+                line.value.replace("$", "$$") if is_literal else interpolate(line.value, {**values, **known})
+            )
+        elif line.key:
+            values[line.key] = interpolate(f"${line.key}", known)
+    return values
+
+
 def format_declared_command(command: object) -> str:
     """Return a command, which is a text or a list of words, as one line for a shell."""
     if isinstance(command, str):
         text = command.replace("\\\n", " ").replace("\xa0", " ").strip()
-        if "\n" not in text:
+        # Compose passes such a script on as it is, so the shell that runs our line must not expand its variables.
+        has_script_variables = "$$" in text and re.search(r'sh -\w*c "', text)
+        if "\n" not in text and not has_script_variables:
             return text.replace("\t", " ")
         command = split_words(text)
     if not isinstance(command, list):
@@ -132,11 +154,14 @@ def _join_lines(script: str) -> str:
     if "\n" not in script:
         return script
     lines = [line.strip() for line in script.replace("\\\n", " ").split("\n") if not line.strip().startswith("#")]
-    lines = [re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda match: match[1] or "", line) for line in lines if line]
     joined = ""
-    for line in lines:
+    for line in map(remove_comment, filter(None, lines)):
         joined += f" {line}" if _CONTINUES.search(joined) or line.startswith(("&&", "||")) else f"; {line}"
     return joined.strip()
+
+
+def remove_comment(command: str) -> str:
+    return re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda match: match[1] or "", command)
 
 
 def format_scalar(value: object) -> str:

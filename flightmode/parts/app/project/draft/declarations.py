@@ -32,7 +32,7 @@ from flightmode.shell_template import sh
 
 _WITHOUT_EQUIVALENT: Final = (
     *("secrets", "configs", "volumes_from", "devices", "cap_add", "privileged"),
-    *("working_dir", "user", "extra_hosts", "post_start", "pre_stop"),
+    *("working_dir", "user", "extra_hosts", "links", "post_start", "pre_stop"),
 )
 """The keys of a Compose service that change what its program finds or may do."""
 _NO_SHARED_DISK: Final = (
@@ -72,7 +72,7 @@ def read_declarations(project: ProjectFiles, image: ProjectImage | None, draft: 
     in_procfile = list(list_procfile_processes(project)) if image else []
     if composed and composed.development_sign:
         draft.left_out.append(
-            f"the web server and the volumes of {composed.path}. It is for development: `{composed.development_sign}`."
+            f"the web server and the mounts of {composed.path}. It is for development: `{composed.development_sign}`."
         )
         processes += (*in_procfile, *(process for process in in_compose if process.role != "web"))
     else:
@@ -129,18 +129,20 @@ def _describe_mounts(
     volumes = {}
     paths = project.list_paths()
     for process in processes:
-        if (service := process.service) is None or composed.development_sign:
+        if (service := process.service) is None:
             continue
         for target, source in service.read_table("volumes").items():
             mounted = locate(service.path, source)
             is_committed = mounted == "." or any(f"{path}/".startswith(f"{mounted}/") for path in paths)
-            if source.startswith(".") and is_committed:
+            if not source.startswith(".") or not is_committed:
+                volumes[target] = composed.path
+            elif not composed.development_sign:
                 draft.left_out.append(
                     f"the mount of {mounted} at {target} in {composed.path}. If the application only reads that, "
                     "COPY it in the Dockerfile. What it writes there is not kept: docs/how-to/uploads.md."
                 )
-            else:
-                volumes[target] = composed.path
+        if service.settings.get("pre_start"):
+            draft.left_out.append(f"the `pre_start` steps of {process.label}. Write those you need into app.migrate.")
         if keys := [f"`{key}`" for key in _WITHOUT_EQUIVALENT if service.settings.get(key)]:
             draft.left_out.append(f"{', '.join(keys)} of {process.label}. flightmode.toml has no such setting.")
     return volumes

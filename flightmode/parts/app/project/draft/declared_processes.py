@@ -151,6 +151,8 @@ def _find_objection(service: ComposeService, profiles: set[str], *, is_release: 
     if service.profiles and profiles.isdisjoint(service.profiles):
         key = "app.migrate" if is_release else "[app.workers]"
         return f"It starts only with the profile {service.profiles[0]}. If production uses it, add it to {key}"
+    if 0 in (service.settings.get("scale"), service.read_table("deploy").get("replicas")):
+        return "It is scaled to 0"
     if not command:
         return "It has no command of its own. If it is a worker, add its command to [app.workers]"
     if DEVELOPMENT_COMMAND.search(command) or DEVELOPMENT_NAME.search(service.name):

@@ -9,16 +9,17 @@ from typing import Final
 from flightmode.config.rules.environment_rules import VARIABLE
 from flightmode.errors import ProjectUnfit
 from flightmode.model.app.app_environment_placeholders import PLACEHOLDER
-from flightmode.parts.app.project.draft.compose_files import locate
-from flightmode.parts.app.project.draft.compose_syntax import interpolate, is_known, read_env_file
+from flightmode.parts.app.project.draft.compose_files import locate, read_known_variables
+from flightmode.parts.app.project.draft.compose_syntax import as_list, interpolate_env_file, is_known
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.production_compose import ComposeProject, ComposeService
 from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE, is_secret
-from flightmode.parts.app.project.rules.committed_files import ProjectFiles
+from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 
 PREDEFINED: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
 """Flightmode or systemd sets these."""
-_URL: Final = re.compile(r"([\w+]+)://(?:.*@)?([^:/?]+).*")
+_URL: Final = re.compile(r"([\w+]+)://(?:.*@)?([^:/?]+)[^/?]*/?([^?]*).*")
+"""Its groups are the scheme, the host and the database."""
 _HOST: Final = re.compile(r"([\w.-]+)(:\d+)?")
 _HOST_NAME: Final = re.compile(r"(\w*?)(HOST(NAME)?|SERVER|ADDR(ESS)?)")
 _PARTS: Final = {"PORT": "port", "USER": "user", "USERNAME": "user", "PASSWORD": "password", "PASS": "password"}
@@ -55,12 +56,12 @@ def list_service_variables(
                 "the secrets file, except for those that [app.environment] has, DATABASE_URL and PORT."
             )
         try:
-            values = read_env_file(project, path)
+            values = interpolate_env_file(project, path, read_known_variables(project, composed.path))
         except ProjectUnfit as error:
             draft.note_unreadable(error)
             continue
         for key, value in values.items():
-            variables[key] = DeclaredVariable(key, interpolate(value, values), path, is_for_development)
+            variables[key] = DeclaredVariable(key, value, path, is_for_development)
     for key, declared in service.read_table("environment").items():
         variables[key] = DeclaredVariable(key, declared, composed.path, is_for_development)
     return variables
@@ -68,19 +69,21 @@ def list_service_variables(
 
 def map_hosts(composed: ComposeProject | None) -> dict[str, ComposeService]:
     """Return the services by each name under which a container reaches them."""
-    return {
-        str(name): service
-        for service in (composed.services if composed else ())
-        for name in (service.name, service.settings.get("container_name"), service.settings.get("hostname"))
-        if name
-    }
+    hosts = dict[str, ComposeService]()
+    for service in composed.services if composed else ():
+        names = [service.name, service.settings.get("container_name"), service.settings.get("hostname")]
+        for network in service.read_table("networks").values():
+            names += as_list(find_nested_table(network).get("aliases"))
+        hosts |= {str(name): service for name in names if name}
+    return hosts
 
 
 def translate_addresses(variables: Sequence[DeclaredVariable], hosts: Mapping[str, ComposeService]) -> dict[str, str]:
     """Return the cluster's address for each variable that leads to the project's PostgreSQL or Redis."""
     names = {variable.name for variable in variables}
+    second_databases = _list_second_databases(variables, hosts)
     values = {}
-    for variable in variables:
+    for variable in (each for each in variables if each.name not in second_databases):
         service = _find_service(variable, hosts)
         if service is None or service.kind not in ("database", "queue"):
             continue
@@ -98,6 +101,17 @@ def translate_addresses(variables: Sequence[DeclaredVariable], hosts: Mapping[st
     return values
 
 
+def _list_second_databases(variables: Sequence[DeclaredVariable], hosts: Mapping[str, ComposeService]) -> set[str]:
+    """The application gets one database.  Return the variables with the URL of another, such as that for tests."""
+    databases = {
+        variable.name: url[3]
+        for variable in variables
+        if (url := _URL.fullmatch(variable.text)) and url[2] in hosts and hosts[url[2]].kind == "database"
+    }
+    main = min(databases, key=lambda name: (name != "DATABASE_URL", "TEST" in name), default="")
+    return {name for name, database in databases.items() if database != databases[main]}
+
+
 def _find_service(variable: DeclaredVariable, hosts: Mapping[str, ComposeService]) -> ComposeService | None:
     """A bare word such as `postgres` may also be a user's name, so it counts only in a variable for a host."""
     if url := _URL.fullmatch(variable.text):
@@ -107,13 +121,15 @@ def _find_service(variable: DeclaredVariable, hosts: Mapping[str, ComposeService
 
 
 def describe_declared_addresses(addresses: Mapping[str, str], draft: ProjectDescription) -> None:
-    """Point the variables at the cluster.  A value that was derived from the project's code stays."""
+    """Point the variables at the cluster.  A value from the project's code stays, but no host in place of a URL."""
     for name, value in addresses.items():
         if value.startswith(("{queue.", "{cache.")) and not draft.uses_redis:
             draft.uses_redis = True
             draft.guesses.append(f"{name} leads to Redis, so the cluster gets [cache].")
         has_driver = name == "DATABASE_URL" and re.match(r"postgres(ql)?\+", value)
-        if has_driver or name not in PREDEFINED:
+        if value == "{database.url}" and draft.environment.get(name) == "{database.host}":
+            draft.environment[name] = value
+        elif has_driver or name not in PREDEFINED:
             draft.environment.setdefault(name, value)
 
 
@@ -152,6 +168,8 @@ def describe_declared_variables(
         if name in PREDEFINED:
             if name != "DATABASE_URL":
                 left_out[variable.source, "Flightmode sets that itself"].append(name)
+            elif variable.text.startswith(("mysql", "mariadb", "mongodb", "mssql")):
+                left_out[variable.source, "It leads to another kind of database, and here to PostgreSQL"].append(name)
             continue
         if not (objection := find_objection(variable, hosts, is_image=bool(draft.dockerfile))):
             draft.environment[name] = variable.text

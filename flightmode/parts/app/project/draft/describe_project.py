@@ -14,6 +14,7 @@ from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
 from flightmode.parts.app.project.draft.declarations import Declarations, read_declarations
 from flightmode.parts.app.project.draft.declared_variables import (
     PREDEFINED,
+    DeclaredVariable,
     describe_declared_addresses,
     describe_declared_variables,
     translate_addresses,
@@ -33,7 +34,7 @@ from flightmode.parts.app.project.draft.frontend import describe_frontend
 from flightmode.parts.app.project.draft.image_framework import describe_framework
 from flightmode.parts.app.project.draft.platform_files import describe_unread_files
 from flightmode.parts.app.project.draft.procfile import describe_declared_server, describe_procfile, read_procfile
-from flightmode.parts.app.project.draft.python_modules import ProjectModule, read_modules
+from flightmode.parts.app.project.draft.python_modules import ProjectModule, is_script_or_migration, read_modules
 from flightmode.parts.app.project.draft.uninstalled_lists import warn_of_uninstalled_lists
 from flightmode.parts.app.project.draft.workers import describe_workers, warn_of_unstarted_work
 from flightmode.parts.app.project.rules.choose_dependency_file import list_packages
@@ -151,6 +152,7 @@ def _describe_variables(
 ) -> tuple[list[EnvVariableUse], bool]:
     """Give values to the variables.  Returns all that are read, and whether the database's address is among them."""
     settings = list(modules.values() if django is None else django.settings)
+    settings += (module for module in modules.values() if module not in settings and _names_store(module, declared))
     source = "\n".join(module.text for module in settings)
     variables = [use for module in settings for use in find_variables(module)]
     read_by_code = {use.name for use in variables}
@@ -175,6 +177,15 @@ def _describe_variables(
     unset = [use for use in variables if use.name not in PREDEFINED]
     production_env_overrides.describe_declared_values(project, unset, draft)
     return variables, reads_database
+
+
+def _names_store(module: ProjectModule, declared: Declarations) -> bool:
+    """Whether a variable's default is the host of Compose's PostgreSQL or Redis, as in a worker's own settings."""
+    stores = [host for host, service in declared.hosts.items() if service.kind in ("database", "queue")]
+    if is_script_or_migration(module) or not any(host in module.text for host in stores):
+        return False
+    defaults = [DeclaredVariable(use.name, use.default, module.path) for use in find_variables(module)]
+    return bool(translate_addresses(defaults, declared.hosts))
 
 
 def _list_other_variables(variables: Sequence[EnvVariableUse], in_dotenv: set[str], draft: ProjectDescription) -> None:

@@ -141,14 +141,15 @@ def _guess_settings_module(project: ProjectFiles, modules: dict[str, ProjectModu
     if is_fit and find_module(modules, name, root):
         return name
     if default:
-        return _find_production_settings(modules, default, root)
+        return find_production_settings(modules, default, root)
     paths = (module.path for module in modules.values() if re.search(r"(?m)^INSTALLED_APPS\b[^+\n]*=", module.text))
     names = [dotted_module_name(path, root) for path in paths]
     names = [dotted for dotted in names if not NOT_FOR_PRODUCTION.search(dotted)]
-    return _find_production_settings(modules, names[0], root) if len(names) == 1 else ""
+    return find_production_settings(modules, names[0], root) if len(names) == 1 else ""
 
 
-def _find_production_settings(modules: dict[str, ProjectModule], default: str, root: str) -> str:
+def find_production_settings(modules: dict[str, ProjectModule], default: str, root: str) -> str:
+    """Return the module for production beside the `default` one, or else that one."""
     package = default.rpartition(".")[0]
     forms = ("{d}.{w}", "{d}_{w}", "{p}.settings_{w}", "{p}.{w}_settings", "{p}.{w}")
     names = (form.format(d=default, p=package, w=word) for word in _FOR_PRODUCTION for form in forms)

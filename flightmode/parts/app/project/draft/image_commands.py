@@ -17,6 +17,7 @@ from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.parts.app.project.rules.dockerfile import format_command, split_words
 
 _LISTENS: Final = re.compile(r"(?:\s(?:-b|--bind|--listen|--http|--http-socket)[ =]\S*:|\s--port[ =])['\"]?(\d{2,5})\b")
+_STARTS_PROXY: Final = re.compile(r"(?m)(^|[;&])\s*(exec |service )?(/\S*/)?(nginx|caddy)(?![\w./-])")
 _PORT_VARIABLE: Final = re.compile(r"\$\{?PORT\b")
 _KEYS: Final = {"web": "app.command", "worker": "[app.workers]", "release": "app.migrate"}
 
@@ -154,6 +155,9 @@ def describe_port(
     path = image.declared.dockerfile
     start = read_start_text(image, draft)
     server = "\n".join(match[0] for match in SERVER.finditer(start))
+    # Such a proxy in the image has the exposed port, and the server listens behind it.
+    if _STARTS_PROXY.search(start) and image.stage.ports:
+        server = ""
     fixed = [int(port) for port in _LISTENS.findall(server) if int(port) < 2**16]
     services = [process.service for process in processes if process.role == "web" and process.service]
     exposed = dict.fromkeys(image.stage.ports, path)

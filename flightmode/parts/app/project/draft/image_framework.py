@@ -10,10 +10,11 @@ from flightmode.parts.app.project.draft.django import (
     SETTINGS_VARIABLE,
     DjangoProject,
     describe_django,
+    find_production_settings,
 )
 from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
 from flightmode.parts.app.project.draft.image_commands import read_start_text
-from flightmode.parts.app.project.draft.python_modules import ProjectModule
+from flightmode.parts.app.project.draft.python_modules import ProjectModule, find_module
 from flightmode.parts.app.project.draft.value_kinds import contains_secret
 
 _MIGRATES: Final = re.compile(
@@ -39,7 +40,7 @@ def describe_framework(
     usual = ProjectDescription(draft.dockerfile)
     if django is not None:
         describe_django(image.files, django, modules, packages, usual)
-        _describe_settings(django, usual, draft)
+        _describe_settings(django, modules, usual, draft)
     elif modules:
         describe_flask_or_fastapi(image.files, modules, packages, usual)
     if django is None and not usual.command:
@@ -67,13 +68,22 @@ def describe_framework(
         )
 
 
-def _describe_settings(django: DjangoProject, usual: ProjectDescription, draft: ProjectDescription) -> None:
+def _describe_settings(
+    django: DjangoProject, modules: dict[str, ProjectModule], usual: ProjectDescription, draft: ProjectDescription
+) -> None:
     draft.lacks_retry_middleware = usual.lacks_retry_middleware
     draft.gaps += usual.gaps
     if not django.name:
         return
     draft.guesses.append(f"This is a Django project. Its web server uses the settings {django.name}.")
-    if NOT_FOR_PRODUCTION.search(django.name):
+    production = find_production_settings(modules, django.name, django.root)
+    is_imported = any(module is find_module(modules, production, django.root) for module in django.settings)
+    if production != django.name and not is_imported and not django.is_chosen:
+        draft.gaps.append(
+            f"Nothing chooses the settings {production}, so the image runs with {django.name}. "
+            f'To change that, write {SETTINGS_VARIABLE} = "{production}" into [app.environment].'
+        )
+    elif NOT_FOR_PRODUCTION.search(django.name):
         draft.gaps.append(
             f"The settings {django.name} seem to be for development. "
             f'If production has others, write {SETTINGS_VARIABLE} = "PACKAGE.MODULE" into [app.environment].'

@@ -6,6 +6,7 @@ from typing import Final
 from flightmode.errors import ProjectUnfit
 from flightmode.model.app.app_report import remove_beat_schedule
 from flightmode.parts.app.project.draft import platform_files
+from flightmode.parts.app.project.draft.compose_syntax import remove_comment
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.value_kinds import contains_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
@@ -84,7 +85,7 @@ def read_procfile_as_written(project: ProjectFiles) -> dict[str, str]:
                 f"{path} has a line that is not NAME: COMMAND: {line}\n"
                 "Write it like `web: gunicorn shop.wsgi`, and commit."
             )
-        commands[parts[1].lower()] = _remove_comment(parts[2])
+        commands[parts[1].lower()] = remove_comment(parts[2])
     return commands
 
 
@@ -115,10 +116,6 @@ def bind_to_localhost(web: str) -> str:
     return web.replace("0.0.0.0", "127.0.0.1")
 
 
-def _remove_comment(command: str) -> str:
-    return re.sub(r"""('[^']*'|"[^"]*")|\s+#.*""", lambda match: match[1] or "", command)
-
-
 def _remove_wrappers(project: ProjectFiles, command: str) -> str:
     """The release's packages are on the PATH, and the scripts of Heroku's buildpacks are absent."""
     command = _RUNNER.sub("", command)
@@ -139,7 +136,7 @@ def _inline_start_script(project: ProjectFiles, web: str, draft: ProjectDescript
     if script is None or not project.has_file(script[1]):
         return web
     text = re.sub(r"\\\n\s*", "", project.read_text(script[1]))
-    lines = [_remove_wrappers(project, _remove_comment(line.strip())) for line in text.split("\n")]
+    lines = [_remove_wrappers(project, remove_comment(line.strip())) for line in text.split("\n")]
     lines = [line for line in lines if line and not re.match(r"#|set -|echo [^>|;&]*$", line)]
     is_plain = not re.search(r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines))
     if lines and is_plain and all(MIGRATES.search(line) or _BUILDS.search(line) for line in lines[:-1]):

@@ -8,7 +8,7 @@ from flightmode.parts.app.project.draft import platform_files
 from flightmode.parts.app.project.draft.compose_syntax import read_env_file
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
-from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE
+from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE, is_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.shell_template import sh
 
@@ -20,7 +20,6 @@ _RANDOM: Final = re.compile(
 """Not every …_SECRET_KEY: that of a bucket or of a payment service is the user's to give."""
 _STAGE: Final = re.compile(r"((DJANGO|FLASK|FASTAPI|APP)_)?(ENV|ENVIRONMENT|STAGE)|FLASK_CONFIG")
 """The mode of another service, such as PAYPAL_ENV, is the user's to choose."""
-_SECRET: Final = re.compile(r"SECRET|PASS|TOKEN|KEY|DSN|_UR[LI]")
 
 
 def set_production_variables(variables: Sequence[EnvVariableUse], source: str, draft: ProjectDescription) -> None:
@@ -76,10 +75,14 @@ def describe_declared_values(
     for variable in () if draft.dockerfile else variables:
         is_expected = variable.is_required or f"environ['{variable.name}']" in variable.code
         is_set = variable.name in (*draft.environment, *draft.generated)
-        if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", variable.name):
+        if not is_expected or is_set or re.search("_UR[LI]|HOST|DEBUG", variable.name):
             continue
         value = platform_files.find_production_value(project, variable.name)
-        if re.fullmatch(r"\w[\w.-]*", value) and not PLACEHOLDER_VALUE.search(value):
+        if (
+            re.fullmatch(r"\w[\w.-]*", value)
+            and not PLACEHOLDER_VALUE.search(value)
+            and not is_secret(variable.name, value)
+        ):
             draft.environment[variable.name] = value
 
 
@@ -107,6 +110,10 @@ def describe_dotenv(project: ProjectFiles, variables: Sequence[EnvVariableUse], 
         draft.build.insert(0, sh(t"rm -f {path}"))
         draft.guesses.append(f"{path} is in git and is for development, so the build removes it.")
         for name in sorted(required & values.keys() - local - {*draft.generated}):
-            if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):
+            if (
+                not is_secret(name, values[name])
+                and not re.search("_UR[LI]", name)
+                and not re.search(r"[{\x00-\x1f]", values[name])
+            ):
                 draft.environment.setdefault(name, values[name])
     return staying

@@ -4,7 +4,8 @@ import re
 from typing import Final
 
 PLACEHOLDER_VALUE: Final = re.compile(
-    r"localhost|127\.0\.0\.1|example\.|change.?(this|me)|sqlite|^(dev|development|local)$", re.IGNORECASE
+    r"localhost|127\.0\.0\.1|\.docker\.internal|example\.|change.?(this|me)|sqlite|^(dev|development|local)$",
+    re.IGNORECASE,
 )
 DEVELOPMENT_COMMAND: Final = re.compile(
     r"\brunserver\w*|--reload(?![\w=-])|\bflask\b.* --debug\b|\bfastapi dev\b|\bnodemon\b|\bwatch(files|medo)\b"
@@ -18,6 +19,7 @@ _SWITCH: Final = re.compile(r"true|false|yes|no|on|off|[01]", re.IGNORECASE)
 _IN_A_URL: Final = re.compile(r"://[^/\s:@]*:(?!\$)[^\s@]+@|https?://(?!\$)[^/\s:@]+@")
 _RANDOM_TEXT: Final = re.compile(
     r"(?<![A-Za-z0-9])(?=[A-Za-z]*\d)(?=[a-z0-9]*[A-Z])[A-Za-z0-9]{16}|[0-9a-f]{20}|-----BEGIN"
+    r"|(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})"
 )
 _ASSIGNED: Final = re.compile(rf"""(?i){_WORD}(=|["']: *)["']?[^\s$"']|--([\w-]*[_-])?{_WORD} +["']?[^\s$"'-]""")
 

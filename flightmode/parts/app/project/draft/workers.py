@@ -55,8 +55,9 @@ def warn_of_unstarted_work(
     )
     if named := named + sorted(packages & {"django-cron", "django-crontab"}):
         which = ", ".join(named[:3]) + (f" and {len(named) - 3} more" if named[3:] else "")
+        unless = f", unless the worker {draft.run_once[0]} runs them" if draft.run_once else ""
         draft.lacks_jobs = (
-            f"The schedules of {which} don't run here. Add those you need to [jobs]: docs/how-to/jobs.md."
+            f"The schedules of {which} don't run here{unless}. Add those you need to [jobs]: docs/how-to/jobs.md."
         )
 
 

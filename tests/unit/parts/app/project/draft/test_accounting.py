@@ -157,6 +157,7 @@ def test_addresses_lead_to_the_cluster() -> None:
         ("environment: ['FEED=https://feed.test/?token=hunter2']", "FEED"),
         ("environment: [STRIPE=sk_live_hunter2AbCdEfGh1234]", "STRIPE"),
         ("command: serve --password hunter2", "service web"),
+        ("entrypoint: enter --password hunter2", "service web"),
         ("command: sh -c 'API_KEY=hunter2 serve'", "service web"),
         ("build: {args: [NPM_TOKEN=hunter2]}", "NPM_TOKEN"),
     ],
@@ -264,3 +265,131 @@ def test_the_procfile_and_app_json_are_accounted_for() -> None:
 def test_a_build_from_source_names_the_services_that_it_does_not_run() -> None:
     draft = describe(FLASK | {"compose.prod.yaml": f"{WEB}  sync: {{build: ., command: /app/sync}}"})
     assert "the service sync of compose.prod.yaml" in said(draft)
+
+
+def test_a_line_of_an_env_file_may_use_earlier_ones() -> None:
+    lines = "SIZE=${SIZE:-3}\nHALF=${SIZE}0\nWHOLE=${HALF}0\nFORM='$SIZE'\nZONE=${AREA:-none}\nOPEN=$LOST\nAJAR=$OPEN"
+    compose = f"{WEB}    env_file: a\n    environment: ['MATCH=^a$', PRICE=$5, MODE=$KIND]"
+    draft = draft_image({"compose.yaml": compose, "a": lines, ".env": "AREA=north\nKIND=${AREA}ern"})
+    in_file = {"SIZE": "3", "HALF": "30", "WHOLE": "300", "FORM": "$SIZE", "ZONE": "north"}
+    assert draft.environment == in_file | {"MATCH": "^a$", "PRICE": "$5", "MODE": "northern"}
+    assert draft.needed == ["AJAR", "OPEN"]
+
+
+def test_a_script_in_double_quotes_expands_its_own_variables() -> None:
+    compose = f'{WEB}    command: sh -c "n=2; serve $$n"'
+    assert draft_image({"compose.yaml": compose}).command == "sh -c 'n=2; serve $n'"
+
+
+def test_a_second_database_does_not_become_the_first() -> None:
+    variables = "['TEST_STORE=postgres://pg/trial', 'STORE=postgres://pg:5432/hats', 'JOBS=postgres://pg/hats?a=b']"
+    draft = draft_image({"compose.yaml": f"{WEB}    environment: {variables}\n{STORES}"})
+    assert draft.environment == {"STORE": "{database.url}", "JOBS": "{database.url}"}
+    assert "variable TEST_STORE" in said(draft)
+
+
+def test_a_declared_url_stays_a_url_whatever_its_name() -> None:
+    compose = f"{WEB}    environment: ['DATABASE_SERVER=postgres://pg/hats']\n{STORES}"
+    assert draft_image({"compose.yaml": compose}).environment["DATABASE_SERVER"] == "{database.url}"
+
+
+def test_a_service_is_found_by_its_alias() -> None:
+    compose = f"{WEB}    environment: ['BUS=redis://bus']\n  kv: {{image: redis, networks: {{in: {{aliases: [bus]}}}}}}"
+    assert draft_image({"compose.yaml": compose}).environment == {"BUS": "{queue.url}"}
+
+
+def test_a_default_outside_the_settings_that_names_a_service_leads_to_the_cluster() -> None:
+    tasks = 'HOST = os.getenv("REDIS_JOBS_HOST", "redis_jobs")\nPORT = os.getenv("REDIS_JOBS_PORT", "6379")'
+    files = {"compose.yaml": f"{WEB}  redis_jobs: {{image: redis}}", "jobs/conf.py": tasks}
+    environment = draft_image(DJANGO | files).environment
+    assert (environment["REDIS_JOBS_HOST"], environment["REDIS_JOBS_PORT"]) == ("{queue.host}", "{queue.port}")
+
+
+@pytest.mark.parametrize(
+    ("service", "named"),
+    [
+        ("pre_start: [{command: ./fill}]", "`pre_start` steps"),
+        ("working_dir: /app/src", "`working_dir`"),
+        ("environment: ['DATABASE_URL=mysql://sql/hats']", "variable DATABASE_URL"),
+        ("environment: [MAIL_HOST=host.docker.internal]", "variable MAIL_HOST"),
+        ("environment: [TRACE_DEBUG=true]", "variable TRACE_DEBUG"),
+        ("environment: ['PING=https://ping.test/0a1b2c3d-0a1b-4c3d-8e4f-0a1b2c3d4e5f']", "variable PING"),
+        ("volumes: ['.:/app:ro', './data/uploads:/uploads']", "volume /uploads"),
+        ("restart: always\n  jobs: {build: ., command: ./jobs, scale: 0}", "service jobs"),
+        ("restart: always\n  jobs: {build: ., command: ./jobs, deploy: {replicas: 0}}", "service jobs"),
+        ("restart: always\n  jobs: {build: ., command: watchfiles ./jobs, profiles: [prod]}", "service jobs"),
+    ],
+)
+def test_what_would_be_wrong_here_is_named_and_not_carried_over(service: str, named: str) -> None:
+    draft = draft_image({"compose.yaml": f"{WEB}    {service}"})
+    assert (named in said(draft), draft.environment, draft.workers) == (True, {}, {})
+
+
+@pytest.mark.parametrize(("first", "port"), [("nginx &", 7000), ("cp nginx.conf /tmp", 7001)])
+def test_a_proxy_in_the_image_is_not_bypassed(first: str, port: int) -> None:
+    files = {"Dockerfile": f"{BASE}EXPOSE 7000\nCMD ./go.sh", "go.sh": f"{first}\ngunicorn -b :7001 a"}
+    assert draft_image(files).port == port
+
+
+def test_settings_for_production_that_nothing_chooses_are_named() -> None:
+    files = DJANGO | {
+        "site_/wsgi.py": 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "stages.base")',
+        "stages/base.py": "SIZE = 1",
+        "stages/production.py": "from .base import *",
+    }
+    draft = draft_image(files)
+    assert ('= "stages.production"' in said(draft), draft.environment) == (True, {})
+    chosen = {"Dockerfile": f"{SERVES}ENV DJANGO_SETTINGS_MODULE=stages.base"}
+    assert "stages.production" not in said(draft_image(files | chosen))
+
+
+def test_a_declared_scheduler_may_run_the_crontab() -> None:
+    files = {"compose.yaml": f"{WEB}  cron: {{build: ., command: supercronic crontab}}", "crontab": ""}
+    assert "unless the worker cron runs them" in draft_image(files).lacks_jobs
+
+
+def test_a_build_from_source_copies_no_secret_of_a_dotenv() -> None:
+    files = {"keys.py": 'SALT = os.environ["HASH_SALT"]', ".env": "DEBUG=True\nHASH_SALT=hunter2"}
+    assert "hunter2" not in repr(describe(FLASK | files))
+
+
+@pytest.mark.parametrize(("mounts", "size"), [("[]", "1"), ("['.:/app']", "2")])
+def test_a_variable_of_compose_precedes_app_json_unless_it_is_for_development(mounts: str, size: str) -> None:
+    compose = f"{WEB}    environment: [SIZE=1]\n    volumes: {mounts}"
+    assert draft_image({"compose.yaml": compose, "app.json": '{"env": {"SIZE": "2"}}'}).environment == {"SIZE": size}
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.yaml": f"{WEB}    profiles: [live]\n  jobs: {{build: ., command: ./jobs, profiles: [live]}}"},
+        {
+            "compose.yaml": f"{WEB}  jobs: {{build: ., command: ./jobs, profiles: [slow]}}",
+            ".env.example": "COMPOSE_PROFILES=mail,slow",
+        },
+    ],
+)
+def test_a_worker_of_an_active_profile_is_carried_over(files: dict[str, str]) -> None:
+    assert draft_image(files).workers == {"jobs": "./jobs"}
+
+
+def test_a_worker_of_another_stage_is_carried_over_and_a_second_server_is_not() -> None:
+    compose = """
+services:
+  web: {build: {target: site}}
+  worker: {build: {target: tasks}, command: ./jobs}
+  chat: {build: {target: site}, command: ./chat, ports: [7001]}
+"""
+    dockerfile = 'FROM python AS tasks\nCOPY . .\nFROM tasks AS site\nCMD ["serve"]'
+    draft = draft_image({"compose.yaml": compose, "Dockerfile": dockerfile})
+    assert (draft.workers, "service chat" in said(draft)) == ({"worker": "./jobs"}, True)
+
+
+def test_only_a_default_with_a_colon_replaces_an_empty_value() -> None:
+    compose = f"{WEB}    environment: ['WITH=a${{EMPTY:-b}}', 'WITHOUT=a${{EMPTY-b}}']"
+    assert draft_image({"compose.yaml": compose, ".env": "EMPTY="}).environment == {"WITH": "ab", "WITHOUT": "a"}
+
+
+def test_a_service_that_the_file_for_production_lacks_is_named() -> None:
+    draft = draft_image({"compose.yaml": f"{WEB}  jobs: {{build: ., command: ./jobs}}", "compose.prod.yaml": WEB})
+    assert (draft.workers, "jobs of compose.yaml" in said(draft)) == ({}, True)
