@@ -43,6 +43,11 @@ class Image(Section):
     entrypoint: tuple[Line, ...] | None = Field(
         default=None, description="Replaces the image's ENTRYPOINT, and `[]` removes it. Default: the image's."
     )
+    disposable_volumes: tuple[Line, ...] = Field(
+        default=(),
+        description='The paths of the image\'s VOLUMEs whose files may be lost at any time, like `["/var/cache/app"]`. '
+        "`deploy` refuses an image with another VOLUME. Default: none.",
+    )
 
 
 class Application(Section):

@@ -22,6 +22,7 @@ from flightmode.config.proxy import Proxy
 from flightmode.config.section import Location, Section, seconds_field
 from flightmode.config.status_page import StatusPage
 from flightmode.config.string_patterns import ADDRESS, HBA_FROM, HBA_NAMES, LINE, NAME, SYSTEM_USER, Line
+from flightmode.config.uploads import Uploads
 from flightmode.config.uptime import Uptime
 from flightmode.model.app.app_role import APP
 from flightmode.model.backups.staging_copy_record import STAGING_USER
@@ -389,6 +390,7 @@ class Config(Section):
     )
     entry: Entry = Field(default_factory=Entry)
     app: Application = Field(default_factory=Application)
+    uploads: Uploads = Field(default_factory=Uploads)
     cache: CacheTable = Field(default_factory=CacheTable)
     jobs: dict[str, JobSettings] = Field(
         default={}, description="Commands that run on a schedule, once for the whole cluster. They need [app]."

@@ -42,3 +42,11 @@ class AppProgramMissing(ProjectUnfit):
 
     code = "FM837"
     hint = "flightmode check"
+
+
+class UploadsBucketUnfit(ProvisionError):
+    """The application can't use the bucket of `[uploads]`, or its key can reach other data."""
+
+    code = "FM832"
+    exit_status = 65
+    hint = "flightmode explain FM832"

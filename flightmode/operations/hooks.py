@@ -2,10 +2,11 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import ClassVar
 
 from flightmode.config import Config
-from flightmode.health.preflight import PartReadiness
+from flightmode.health.preflight import FlightCheck, PartReadiness
 from flightmode.model.web.entry_overview import AddressChange
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.progress_events import Report
@@ -21,6 +22,8 @@ class ReportHooks:
 
     PLACE: ClassVar[str] = "report"
 
+    check_from_here: Callable[[Config, Path], Sequence[FlightCheck]] = lambda *_: ()
+    """Return the lines of `preflight` that need the operator's directory, and no node.  It may block."""
     test_readiness: Callable[[ClusterClient, Config, Report], Awaitable[PartReadiness | None]] = _do_nothing
     """Run a test for `preflight`.  It may take minutes, so it comes before all other questions."""
     fetch_readiness: Callable[[ClusterClient, Config], Awaitable[PartReadiness | None]] = _do_nothing

@@ -6,6 +6,7 @@ import os
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Any, Final
 
 from flightmode.alerts.channels.build_channels import list_expiring_tokens
@@ -58,6 +59,7 @@ async def run_preflight_checks(
     async with operator_client(cluster_dir, cluster_dir.find_operator_cert(None, None)) as cluster:
         # A test may take minutes, so it comes first: the other answers must be fresh.
         shares = [await part.test_readiness(cluster, config, report) for part in hooks]
+        local = [await asyncio.to_thread(part.check_from_here, config, cluster_dir.home) for part in hooks]
         told = await fetch_statuses(cluster)
         best, nodes = choose_best_status(told), [each.node for each in told]
         status = decode_status(
@@ -83,7 +85,7 @@ async def run_preflight_checks(
     facts = replace(facts, lacks=[*facts.lacks, *list_process_findings(status)])
     api = advise_on_api_exposure(has_token=config.api.token, is_public=config.api.public_status)
     users, secrets = advise_on_secret_access(facts), judge_left_secrets(cluster_dir.path)
-    return (*run_flight_checks(facts), *show_findings(users=users, secrets=secrets, api=api))
+    return (*run_flight_checks(facts), *chain(*local), *show_findings(users=users, secrets=secrets, api=api))
 
 
 def _has_secret(cluster_dir: ClusterDir, name: str) -> bool:

@@ -84,11 +84,11 @@ class ObjectStorage:
         where = f"http://{self._address}:{self._filer}/buckets/{name}/"
         urllib.request.urlopen(urllib.request.Request(where, method="POST"), timeout=60).close()
 
-    def keep_versions(self, on: bool) -> None:
+    def keep_versions(self, on: bool, bucket: str = BUCKET) -> None:
         """Turn the bucket's versioning on or off, as one does at a provider."""
         master = f"-master={self._address}:{self._master}.{self._master_grpc}"
         filer = f"-filer={self._address}:{self._filer}.{self._filer_grpc}"
-        order = f"s3.bucket.versioning -name {BUCKET} {'-enable' if on else '-suspend'}\nexit\n"
+        order = f"s3.bucket.versioning -name {bucket} {'-enable' if on else '-suspend'}\nexit\n"
         argv = [str(WEED), "shell", master, filer]
         done = subprocess.run(argv, input=order, capture_output=True, text=True, timeout=60)
         assert "versioning set to" in done.stdout, done

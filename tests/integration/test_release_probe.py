@@ -17,6 +17,7 @@ import psycopg
 import pytest
 
 from bench.harness.ports import free_port
+from flightmode.model.app.uploads import VARIABLES
 from flightmode.parts.app.release.archive import IMAGE_FILE
 from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
@@ -185,11 +186,13 @@ def test_a_failed_connection_is_sure_only_while_the_cluster_answers(release: Rel
     assert "Could not ask about the database" in others
 
 
-def test_a_folder_without_a_file_field_or_on_one_disk_only_warns(release: Release) -> None:
+def test_a_folder_on_one_disk_stops_only_a_project_that_stores_files(release: Release) -> None:
     sure, others = release.check_django('MEDIA_ROOT = "media"')
     assert (sure, "read-only folder src/media" in others) == ("", True)
-    sure, others = release.check_django(f'MEDIA_ROOT = "{release.base}/media"', PHOTO)
+    sure, others = release.check_django(f'MEDIA_ROOT = "{release.base}/media"')
     assert (sure, "own disk" in others) == ("", True)
+    sure, others = release.check_django(f'MEDIA_ROOT = "{release.base}/media"', PHOTO)
+    assert ("own disk" in sure, "[uploads] bucket = " in sure, others) == (True, True, "")
 
 
 def test_a_factory_that_fails_is_asked_about_what_it_has_set_up(release: Release) -> None:
@@ -269,7 +272,7 @@ def test_the_remedy_for_uploads_is_a_bucket_and_can_be_pasted(release: Release) 
     sure, _ = release.check_django(more, models)
     assert ("read-only folder src/media" in sure, "/home" in sure) == (True, False)
     code = sure.partition("in src/shop/settings.py: ")[2]
-    variables = dict(line.split(": ")[1].split("=") for line in sure.splitlines() if "app.env: " in line)
+    variables = dict.fromkeys(VARIABLES, "path")
     assert release.check_django(more + code, models, **variables) == (
         "",
         "Could not ask about uploads: no file was sent to S3Storage.",

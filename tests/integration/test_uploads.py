@@ -1,23 +1,34 @@
-"""docs/how-to/uploads.md, with real Django and a real S3 server."""
+"""[uploads] and docs/how-to/uploads.md, with real Django and a real S3 server."""
 
 import json
 import os
+import socket
 import ssl
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import boto3
 import pytest
-from botocore.exceptions import ClientError
-from dotenv import dotenv_values
 
 from bench.web import web_site
 from chaos.storage import BUCKET, missing
-from tests.integration.object_storage import SECRETS, ObjectStorage
+from flightmode.backups.pgbackrest import s3
+from flightmode.config import Config, parse_config
+from flightmode.config.backup import Backup, BackupStorageKind
+from flightmode.health.finding import Level
+from flightmode.model.app.uploads import KEY_FILES, STAGING_KEY_FILES
+from flightmode.parts.app.hooks.report import HOOKS
+from flightmode.parts.app.uploads.access import build_upload_variables
+from flightmode.parts.app.uploads.findings import check_bucket
+from flightmode.pki import write_private
+from tests.integration.object_storage import ObjectStorage
+from tests.unit.config.rules.staging_site_rules_setup import STAGED
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -34,16 +45,30 @@ class Photo(models.Model):
 """
 
 
+def allow_all(*buckets: str) -> list[str]:
+    return [f"{action}:{bucket}" for bucket in buckets for action in ("Read", "Write", "List")]
+
+
+RIGHTS = {
+    "shop": allow_all("shop-uploads"),
+    "trials": allow_all("shop-trials"),
+    "plain": allow_all("shop-plain"),
+    "both-sites": allow_all("shop-uploads", "shop-trials"),
+    "reader": ["Read:shop-uploads"],
+    "writer": ["Write:shop-uploads"],
+    "everywhere": ["Read", "Write", "List"],
+    "backup-reader": [*allow_all("shop-uploads"), f"Read:{BUCKET}"],
+    "backup-writer": [*allow_all("shop-uploads"), f"Write:{BUCKET}"],
+}
+
+
 class Shop:
     """A project with the page's files.  Each command is a new process on one of its machines."""
 
     def __init__(self, home: Path, storage: ObjectStorage) -> None:
         self.home, self.ca = home, str(storage.home / "ca.crt")
         settings, command = web_site.blocks("python", PAGE)
-        (secrets,) = web_site.blocks("ini", PAGE)
-        (home / "app.env").write_text(secrets)
-        self.variables = {name: str(text) for name, text in dotenv_values(home / "app.env").items()}
-        self.variables["UPLOADS_ENDPOINT"] = f"https://localhost:{storage.port}"
+        self.variables = build_upload_variables(make_config(storage), save_keys(home))
         (home / "shop/management/commands").mkdir(parents=True)
         (home / "shop/management/commands/move_uploads.py").write_text(command)
         own = 'INSTALLED_APPS = ["shop"]\nMEDIA_ROOT = os.environ["MEDIA"]\n'
@@ -67,24 +92,137 @@ class Shop:
             return bytes(answer.read())
 
 
-@pytest.fixture
-def shop(tmp_path: Path) -> Iterator[Shop]:
-    """The storage has the backups' bucket and key, and those that the page asks for."""
+def make_config(storage: ObjectStorage, **changes: str) -> Config:
+    """Return a cluster with the page's table, whose backups are in the same storage."""
+    (table,) = web_site.blocks("toml", PAGE)
+    config = parse_config(f"{STAGED}\n{table}\nstaging_bucket = 'shop-trials'\n")
+    uploads = config.uploads.model_copy(update={"endpoint": storage.section().endpoint, **changes})
+    return config.model_copy(update={"uploads": uploads, "backup": storage.section()})
+
+
+def save_keys(home: Path, production: str = "shop", staging: str = "trials") -> Path:
+    (home / "secrets").mkdir(exist_ok=True)
+    for (id_name, key_name), account in ((KEY_FILES, production), (STAGING_KEY_FILES, staging)):
+        write_private(home / "secrets" / id_name, f"id-of-{account}\n")
+        write_private(home / "secrets" / key_name, f"secret-of-{account}\n")
+    return home
+
+
+@pytest.fixture(scope="module")
+def storage() -> Iterator[ObjectStorage]:
+    """The storage has the backups' bucket and key, and the accounts of `RIGHTS`."""
     if (why := missing()) is not None:
         pytest.skip(why)
     storage = ObjectStorage()
-    made, path = Shop(tmp_path, storage), storage.home / "identities.json"
-    bucket, accounts = made.variables["UPLOADS_BUCKET"], json.loads(path.read_text())
-    key = {
-        "accessKey": made.variables["UPLOADS_KEY_ID"],
-        "secretKey": made.variables["UPLOADS_KEY"],
-    }
-    rights = [f"{action}:{bucket}" for action in ("Read", "Write", "List")]
-    accounts["identities"].append({"name": "shop", "credentials": [key], "actions": rights})
+    path = storage.home / "identities.json"
+    accounts = json.loads(path.read_text())
+    for name, rights in RIGHTS.items():
+        key = {"accessKey": f"id-of-{name}", "secretKey": f"secret-of-{name}"}
+        accounts["identities"].append({"name": name, "credentials": [key], "actions": rights})
     path.write_text(json.dumps(accounts))
-    with storage:
-        storage.create_bucket(bucket)
-        yield made
+    with storage, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SSL_CERT_FILE", str(storage.home / "ca.crt"))
+        patch.setenv("no_proxy", "*")
+        for bucket in ("shop-uploads", "shop-trials", "shop-plain"):
+            storage.create_bucket(bucket)
+            # The server makes a bucket's volumes at its first write, which can outlast the check's timeout.
+            with connect_everywhere(storage) as client:
+                client.put_object(Bucket=bucket, Key="first", Body=b"first")
+                client.delete_object(Bucket=bucket, Key="first")
+        storage.keep_versions(True, "shop-uploads")
+        yield storage
+
+
+@pytest.fixture
+def shop(tmp_path: Path, storage: ObjectStorage) -> Shop:
+    return Shop(tmp_path, storage)
+
+
+def list_faults(config: Config, home: Path, *, of_staging: bool = False) -> list[str]:
+    findings = check_bucket(config, home, of_staging=of_staging)
+    assert not any("-of-" in finding.what for finding in findings)
+    return [f"{finding.level.name}: {finding.what}" for finding in findings if finding.level != Level.OK]
+
+
+def connect_everywhere(storage: ObjectStorage) -> closing[Any]:
+    account = {"aws_access_key_id": "id-of-everywhere", "aws_secret_access_key": "secret-of-everywhere"}
+    address = f"https://localhost:{storage.port}"
+    return closing(boto3.client("s3", endpoint_url=address, verify=str(storage.home / "ca.crt"), **account))
+
+
+def list_versions(storage: ObjectStorage, bucket: str) -> list[object]:
+    with connect_everywhere(storage) as client:
+        listing = client.list_object_versions(Bucket=bucket)
+    return [*listing.get("Versions", ()), *listing.get("DeleteMarkers", ())]
+
+
+def test_sound_buckets_pass_and_keep_no_test_file(storage: ObjectStorage, tmp_path: Path) -> None:
+    config = make_config(storage)
+    before = list_versions(storage, "shop-uploads")
+    lines = HOOKS.check_from_here(config, save_keys(tmp_path))
+    assert [(line.name, line.go, line.evidence) for line in lines] == [
+        ("uploads", True, "the application's key can write, read and delete in shop-uploads"),
+        ("uploads", True, "shop-uploads keeps the old version of a deleted file"),
+        ("uploads", True, f"the key of shop-uploads can't reach the backups in {BUCKET}"),
+    ]
+    assert list_faults(config, tmp_path, of_staging=True) == []
+    assert (list_versions(storage, "shop-uploads"), list_versions(storage, "shop-trials")) == (before, [])
+
+
+@pytest.mark.parametrize(
+    ("account", "fault"),
+    [
+        ("mistyped", "can't write in shop-uploads (HTTP 403, InvalidAccessKeyId)"),
+        ("reader", "can't write in shop-uploads (HTTP 403, AccessDenied)"),
+        ("writer", "can't read in shop-uploads (HTTP 403, AccessDenied)"),
+        ("everywhere", f"can reach the backups in {BUCKET} (list, read, write, delete)"),
+        ("backup-reader", f"can reach the backups in {BUCKET} (read)"),
+        ("backup-writer", f"can reach the backups in {BUCKET} (write, delete)"),
+    ],
+)
+def test_a_key_with_the_wrong_rights_is_a_definite_fault(
+    storage: ObjectStorage, tmp_path: Path, account: str, fault: str
+) -> None:
+    (found,) = list_faults(make_config(storage), save_keys(tmp_path, account))
+    assert found.startswith("ALARM")
+    assert fault in found
+    assert list_versions(storage, BUCKET) == []
+
+
+def test_the_second_storage_is_tried_too(storage: ObjectStorage, tmp_path: Path) -> None:
+    backup = Backup(kind=BackupStorageKind.DIRECTORY, second=storage.section())
+    config = make_config(storage).model_copy(update={"backup": backup})
+    (found,) = list_faults(config, save_keys(tmp_path, "backup-reader"))
+    assert "can reach the backups" in found
+
+
+def test_the_staging_key_must_not_reach_production(storage: ObjectStorage, tmp_path: Path) -> None:
+    (found,) = list_faults(make_config(storage), save_keys(tmp_path, staging="both-sites"), of_staging=True)
+    assert found.startswith("ALARM: the key of shop-trials can reach production's uploads in shop-uploads")
+
+
+def test_a_bucket_without_versions_or_with_suspended_ones_is_named(storage: ObjectStorage, tmp_path: Path) -> None:
+    config = make_config(storage, bucket="shop-plain")
+    (found,) = list_faults(config, save_keys(tmp_path, "plain"))
+    assert found.startswith("DOUBT: shop-plain keeps no old versions")
+    storage.keep_versions(True, "shop-plain")
+    assert list_faults(config, tmp_path) == []
+    storage.keep_versions(False, "shop-plain")
+    assert list_faults(config, tmp_path) == [found]
+
+
+def test_a_storage_that_does_not_answer_is_unknown(
+    storage: ObjectStorage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(s3, "_MAX_PAUSES_S", ())
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        silent = f"localhost:{closed.getsockname()[1]}"
+        (line,) = HOOKS.check_from_here(make_config(storage, endpoint=silent), save_keys(tmp_path))
+        backup = storage.section().model_copy(update={"endpoint": silent})
+        (found,) = list_faults(make_config(storage).model_copy(update={"backup": backup}), tmp_path)
+    assert (line.go, line.evidence.startswith("it is unknown whether shop-uploads takes uploads")) == (False, True)
+    assert found.startswith("DOUBT: it is unknown whether the key of shop-uploads can list the backups")
 
 
 def test_every_machine_has_each_upload_and_none_can_touch_the_backups(shop: Shop) -> None:
@@ -98,17 +236,16 @@ def test_every_machine_has_each_upload_and_none_can_touch_the_backups(shop: Shop
         shop.download(link.partition("?")[0])
     refusal.value.close()
 
-    assert not {BUCKET, *SECRETS.values()} & {*shop.variables.values()}
-    client = boto3.client(
-        "s3",
-        "eu-central-1",
-        endpoint_url=shop.variables["UPLOADS_ENDPOINT"],
-        verify=shop.ca,
-        aws_access_key_id=shop.variables["UPLOADS_KEY_ID"],
-        aws_secret_access_key=shop.variables["UPLOADS_KEY"],
-    )
-    with pytest.raises(ClientError, match="AccessDenied"):
-        client.delete_object(Bucket=BUCKET, Key="backup.info")
+
+def test_boto3_needs_no_arguments(shop: Shop) -> None:
+    code = """
+import boto3, io, os
+client, bucket = boto3.client("s3"), os.environ["AWS_STORAGE_BUCKET_NAME"]
+assert client.meta.endpoint_url.startswith("https://localhost:")
+client.upload_fileobj(io.BytesIO(b"plain"), bucket, "plain.txt")
+print(client.get_object(Bucket=bucket, Key="plain.txt")["Body"].read())
+"""
+    assert shop.run_code("ams", code) == "b'plain'"
 
 
 def test_an_upload_travels_as_the_file_itself(shop: Shop) -> None:

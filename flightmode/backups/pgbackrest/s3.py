@@ -25,7 +25,7 @@ from typing import IO, Final
 from urllib.parse import quote
 
 from flightmode.backups.pgbackrest.settings import KEY, KEY_ID, ArchiveConfig
-from flightmode.config.backup import Backup
+from flightmode.config.backup import Backup, BackupStorage
 from flightmode.config.status_page import StatusPage
 from flightmode.model.backups.deletion_protection_report import NOTICE_DAYS, ObjectLock, StorageProtection
 from flightmode.trusted_authorities import load_trusted_authorities
@@ -52,7 +52,7 @@ and the last is Backblaze's, which has no code of its own."""
 class S3Bucket:
     """A bucket, and the key that signs requests to it."""
 
-    place: Backup | StatusPage
+    place: BackupStorage | StatusPage
     key_id: str = field(repr=False)
     key: str = field(repr=False)
 
@@ -194,7 +194,7 @@ def _build_signed_request(
     return urllib.request.Request(url, body or None, headers=headers, method=method)
 
 
-def _locate(place: Backup | StatusPage, name: str) -> tuple[str, str]:
+def _locate(place: BackupStorage | StatusPage, name: str) -> tuple[str, str]:
     """Return the host and the path of a file's URL.  The URI style says which of them has the bucket's name."""
     bucket_name = quote(place.bucket, safe="")
     if place.uri_style != "path":
@@ -257,7 +257,7 @@ class BucketProtectionTest:
             return StorageProtection(problem=f"the storage does not answer ({reason})")
         if versioning.status != 200 or b"VersioningConfiguration" not in versioning.body:
             return StorageProtection()
-        if _read_xml_element(versioning, "Status") != "Enabled":
+        if read_xml_element(versioning, "Status") != "Enabled":
             return StorageProtection(keeps_versions=False)
         lifecycle = self._send_request("GET", "", "lifecycle=")
         protection = self._test_versioned_bucket(versioning, lifecycle, full_label)
@@ -266,14 +266,14 @@ class BucketProtectionTest:
     def keeps_versions_forever(self) -> bool | None:
         """Return only this finding of the test, which needs no test file.  Without versioning, it is None."""
         versioning = self._send_request("GET", "", "versioning=")
-        if _read_xml_element(versioning, "Status") != "Enabled":
+        if read_xml_element(versioning, "Status") != "Enabled":
             return None
         return self._lacks_expiry_rule(self._send_request("GET", "", "lifecycle="))
 
     def _test_versioned_bucket(
         self, versioning: S3Response, lifecycle: S3Response, full_label: str | None
     ) -> StorageProtection:
-        if _read_xml_element(versioning, "Prefix"):
+        if read_xml_element(versioning, "Prefix"):
             # MinIO can exclude folders from versioning, so the test file would prove nothing.
             return StorageProtection()
         deletes_new_versions = self._try_delete_test_file()
@@ -282,7 +282,7 @@ class BucketProtectionTest:
 
         # The key can't delete a new version directly.  Look for other ways in which it could destroy the backups.
         lock_settings = self._send_request("GET", "", "object-lock=")
-        has_object_lock = _read_xml_element(lock_settings, "ObjectLockEnabled") == "Enabled"
+        has_object_lock = read_xml_element(lock_settings, "ObjectLockEnabled") == "Enabled"
         server = versioning.headers.get("server", "").lower()
         manifest = f"backup/{self.config.stanza}/{full_label}/backup.manifest"
         return StorageProtection(
@@ -290,7 +290,7 @@ class BucketProtectionTest:
             deletes_new_versions=False,
             deletes_unlocked_versions=self._may_delete_versions(),
             open_settings=tuple(setting for setting in _DANGEROUS_SETTINGS if not self._is_setting_forbidden(setting)),
-            expires_versions_soon=_expires_versions_early(lifecycle),
+            expires_versions_soon=expires_versions_early(lifecycle),
             offers_purge=server.startswith(_PURGING_SERVERS + _REVERSE_PROXIES) and not has_object_lock,
             locks_new_files=lock_settings.status == 200 and b"<DefaultRetention>" in lock_settings.body,
             test_file_lock=self._read_object_lock(self.file),
@@ -345,13 +345,13 @@ class BucketProtectionTest:
 
     def _read_object_lock(self, name: str) -> ObjectLock | None:
         response = self._send_request("GET", name, "retention=")
-        if _read_xml_element(response, "Code") in _NO_LOCK_CODES:
+        if read_xml_element(response, "Code") in _NO_LOCK_CODES:
             return ObjectLock(0.0, is_compliance=False)
         try:
-            retain_until = datetime.fromisoformat(_read_xml_element(response, "RetainUntilDate"))
+            retain_until = datetime.fromisoformat(read_xml_element(response, "RetainUntilDate"))
         except ValueError:
             return None
-        return ObjectLock(retain_until.timestamp(), _read_xml_element(response, "Mode") == "COMPLIANCE")
+        return ObjectLock(retain_until.timestamp(), read_xml_element(response, "Mode") == "COMPLIANCE")
 
     def _lacks_expiry_rule(self, lifecycle: S3Response) -> bool | None:
         """Return whether the backups or the WAL have no lifecycle rule that deletes their old versions."""
@@ -382,7 +382,7 @@ class BucketProtectionTest:
         return send_request(backup_bucket(self.config), method, object_key, query, all_headers, self.within_s, body)
 
 
-def _expires_versions_early(lifecycle: S3Response) -> bool | None:
+def expires_versions_early(lifecycle: S3Response) -> bool | None:
     """Return whether a lifecycle rule deletes old versions before NOTICE_DAYS.  A rule for any folder counts."""
     rules = _list_version_expiry_rules(lifecycle)
     if rules is None:
@@ -396,7 +396,7 @@ def _expires_versions_early(lifecycle: S3Response) -> bool | None:
 
 def _list_version_expiry_rules(lifecycle: S3Response) -> list[str] | None:
     """Return the XML of each enabled rule that deletes old versions, or None if the storage does not tell."""
-    if _read_xml_element(lifecycle, "Code") == "NoSuchLifecycleConfiguration":
+    if read_xml_element(lifecycle, "Code") == "NoSuchLifecycleConfiguration":
         return []
     if lifecycle.status != 200 or b"LifecycleConfiguration" not in lifecycle.body:
         return None
@@ -420,12 +420,12 @@ def _was_allowed(response: S3Response, refusal_codes: tuple[str, ...]) -> bool |
     """Return True for a success, False for a refusal with one of these codes, and None for anything else."""
     if response.status in (200, 204):
         return True
-    if response.status in (400, 401, 403) and _read_xml_element(response, "Code") in refusal_codes:
+    if response.status in (400, 401, 403) and read_xml_element(response, "Code") in refusal_codes:
         return False
     return None
 
 
-def _read_xml_element(response: S3Response, name: str) -> str:
+def read_xml_element(response: S3Response, name: str) -> str:
     """Return the text of the response's first XML element with this name, or an empty string."""
     element = re.search(rf"<{name}>\s*([^<\s]*)", response.body.decode(errors="replace"))
     return "" if element is None else element[1]

@@ -72,7 +72,7 @@ def _run_checks(
 
 
 def _unchecked_uploads_note(cluster_dir: ClusterDir) -> str:
-    return UPLOADS if cluster_dir.config.entry.domains else ""
+    return UPLOADS if cluster_dir.config.entry.domains and not cluster_dir.config.uploads.bucket else ""
 
 
 def fly(

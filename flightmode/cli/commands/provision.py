@@ -25,6 +25,7 @@ from flightmode.operations.local.unfinished_node_replacements import require_not
 from flightmode.operations.rollout.provision import preview_plans
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.parts.app.release.check_project import check_app
+from flightmode.parts.app.uploads.findings import check_bucket, require_fit_bucket
 from flightmode.process.durable_write import write_file
 from flightmode.provision.plan import HostPlan, summarize_plans
 from flightmode.provision.plan_cluster_from_backup import (
@@ -109,8 +110,8 @@ def provision(
     if plan:
         show_plan(asyncio.run(preview_plans(cluster_dir, names, report, backup=backup)), json=json)
         return
-    if from_backup and cluster_dir.config.app.command:
-        write_file(cluster_dir.restore_marker, "Restored from backups, so no finding stops the first deploy.\n")
+    _check_uploads(cluster_dir, report, may_stop=not (despite_findings or from_backup))
+    _mark_restore(cluster_dir, backup)
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
     with nullcontext(report) if verbose or json else compact_progress(out, report) as show:
         run = bring(
@@ -132,6 +133,17 @@ def _refuse_old_cluster(cluster_dir: ClusterDir, names: Sequence[str], backup: B
     """A restore makes a new cluster, whatever release the surviving machines have."""
     if backup is None:
         asyncio.run(require_supported_release(cluster_dir, needed=names))
+
+
+def _check_uploads(cluster_dir: ClusterDir, report: Report, *, may_stop: bool) -> None:
+    """A storage that does not answer only gives a warning, because the machines must be repairable without it."""
+    findings = check_bucket(cluster_dir.config, cluster_dir.home)
+    require_fit_bucket(findings, report, may_stop=may_stop, override="To go on anyway, add --despite-findings")
+
+
+def _mark_restore(cluster_dir: ClusterDir, backup: BackupStartPoint | None) -> None:
+    if backup is not None and cluster_dir.config.app.command:
+        write_file(cluster_dir.restore_marker, "Restored from backups, so no finding stops the first deploy.\n")
 
 
 def _describe_skipped_updates(cluster_dir: ClusterDir) -> str:

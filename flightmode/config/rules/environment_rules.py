@@ -6,6 +6,7 @@ from difflib import get_close_matches
 from typing import Final
 
 from flightmode.config.problem import ConfigProblem
+from flightmode.config.rules.uploads_rules import list_upload_variables
 from flightmode.config.schema import Config
 from flightmode.model.app.app_environment_placeholders import PARTS, PLACEHOLDER, SERVICES
 
@@ -17,7 +18,7 @@ _OTHER_SCHEME: Final = re.compile(r"postgres(ql)?(\+\w+)?://\{database\.location
 def check_environment(config: Config) -> Iterator[ConfigProblem]:
     """Yield the mistakes in [app.environment]."""
     services = _list_services(config)
-    ours = ("PORT", *(SERVICES[each] for each in services if each != "queue"))
+    ours = ("PORT", *(SERVICES[each] for each in services if each != "queue"), *list_upload_variables(config))
     for name, text in config.app.environment.items():
         key = f"app.environment.{name}"
         if not VARIABLE.fullmatch(name):

@@ -32,6 +32,10 @@ def find_image_problems(app: Application) -> Iterator[ConfigProblem]:
             yield ConfigProblem(f"app.{key}", f"has no effect on an image: remove it; {remedy}")
     if app.image.entrypoint and not app.image.entrypoint[0].strip():
         yield ConfigProblem("app.image.entrypoint", "begins with a blank word: write [] to remove the ENTRYPOINT")
+    for index, path in enumerate(app.image.disposable_volumes):
+        if not path.startswith("/"):
+            text = f'found "{path}", must be the absolute path of a VOLUME, like "/var/cache/app"'
+            yield ConfigProblem(f"app.image.disposable_volumes.{index}", text)
     yield from _check_build(app.image)
 
 

@@ -17,6 +17,7 @@ from flightmode.config.rules.cache_rules import check_cache_settings
 from flightmode.config.rules.database_owner_rules import check_database_settings
 from flightmode.config.rules.floating_address_rules import check_floating_settings
 from flightmode.config.rules.job_and_drill_rules import drill_problems, job_problems
+from flightmode.config.rules.uploads_rules import find_uploads_problems
 from flightmode.config.schema import Config
 from flightmode.config.string_patterns import NAME
 from flightmode.model.cluster.member import OPERATOR, NodeKind
@@ -476,6 +477,7 @@ RULES: Final[tuple[Rule, ...]] = (
     job_problems,
     drill_problems,
     status_page_problems,
+    find_uploads_problems,
     check_floating_settings,
     check_cache_settings,
 )

@@ -32,6 +32,7 @@ _EXAMPLES: Mapping[str, str] = {
     "app.workers": '[app.workers]\nmail = "python manage.py send_mail_forever"',
     "app.frontend": '[app.frontend]\ncommand = "npm ci && npm run build"\noutput = "dist"',
     "app.image": '[app.image]\ndockerfile = "Dockerfile"',
+    "uploads": '[uploads]\nbucket = "shop-uploads"\nendpoint = "s3.example.org"\nregion = "eu-central-1"',
     "jobs": '[jobs.invoices]\nschedule = "30 4 * * *"\ncommand = "python manage.py send_invoices"',
     "people": '[people.owner]\nname = "Jo"\n\n[people.anna]\nname = "Anna"\ndeputy = true',
     "websites": '[websites.shop]\nurl = "https://shop.example/"\ncontains = "Add to basket"',

@@ -68,9 +68,9 @@ def _clean_url(typed: str) -> str:
     return re.sub(r"(?ai)^https?://", lambda scheme: scheme[0].lower(), _strip_blanks(typed))
 
 
-_STORAGES: Final = ("backup", "backup.second", "status_page")
+_STORAGES: Final = ("backup", "backup.second", "status_page", "uploads")
 _CLEANERS: Final[Mapping[Callable[[str], str], tuple[str, ...]]] = {
-    _clean_bucket: tuple(f"{each}.bucket" for each in _STORAGES),
+    _clean_bucket: (*(f"{each}.bucket" for each in _STORAGES), "uploads.staging_bucket"),
     _strip_blanks: (
         *(f"{each}.region" for each in _STORAGES),
         "provision.clients.*",

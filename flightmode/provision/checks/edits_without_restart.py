@@ -67,6 +67,8 @@ def _describe_service_settings(toml: bytes, ignored: frozenset[str]) -> str | No
         app["command"] = has_web_server
         app |= {key: list(app.get(key, ())) for key in ("workers", "static")}
         app["staging"] = _drop_keys(app.get("staging", {}), UNREAD_STAGING_KEYS)
+        # Only the operator's commands read this table.
+        tables.pop("uploads", None)
         tables["alerts"] = _drop_keys(tables.get("alerts", {}), ignored & STAMPED_ALERT_KEYS)
     except ValueError, AttributeError, TypeError:
         return None

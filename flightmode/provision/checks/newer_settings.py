@@ -11,8 +11,11 @@ def list_unknown_settings(config: Config, release: str) -> tuple[str, ...]:
     """
     if is_older(release, OLDEST_VERSION) or is_after_ce759504(release):
         return ()
+    image = config.app.image
     is_set = {
         "backup.required": "required" in config.backup.model_fields_set,
         "app.staging.shared_variables": "shared_variables" in config.app.staging.model_fields_set,
+        "app.image.disposable_volumes": image is not None and "disposable_volumes" in image.model_fields_set,
+        "[uploads]": "uploads" in config.model_fields_set,
     }
     return tuple(f"runs a release that knows no {key}: run `flightmode upgrade` first" for key in is_set if is_set[key])

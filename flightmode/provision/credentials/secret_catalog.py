@@ -13,7 +13,7 @@ from flightmode.alerts.secret_names import HEARTBEAT_SECRET, addresses_secret_na
 from flightmode.backups.pgbackrest.settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SECOND_FILES, SSH_KEY
 from flightmode.config.derived.derive_entry_site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
 from flightmode.config.rules.database_owner_rules import OWNER_SECRET
-from flightmode.model.app import cache
+from flightmode.model.app import cache, uploads
 from flightmode.model.app.app_role import APP
 from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.model.monitoring import status_page_push_report
@@ -186,6 +186,13 @@ ALL_SECRETS: Final = (
         "writing your status page",
         names=(status_page_push_report.KEY_ID, status_page_push_report.KEY),
         by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    SecretKind(
+        "the keys of the uploads' buckets",
+        (*_YOU, SecretHolder.APPLICATION),
+        "reading, writing and deleting your application's files, or the staging site's",
+        names=(*uploads.KEY_FILES, *uploads.STAGING_KEY_FILES),
+        by_hand=f"Make a new key at the provider, save it, {_PROVISION} or `deploy --staging`. Then revoke the old one",
     ),
     SecretKind(
         "the DNS credentials",

@@ -225,6 +225,7 @@ RULE_BREAKERS = {
     "job_problems": changed(jobs={"mail": {"schedule": "0 3 * * *", "command": "true"}}),
     "drill_problems": changed(drills={"kinds": ["alert"]}),
     "status_page_problems": changed(status_page={"bucket": "status"}),
+    "find_uploads_problems": changed(uploads={"bucket": "files", "endpoint": "s3.example.org"}),
     "check_cache_settings": changed(cache={"port": 6400}),
     "check_database_settings": changed(databases={"shop": {"owner": "postgres"}}),
     "check_backup_settings": changed(backup={"kind": "s3"}),

@@ -1,4 +1,4 @@
-"""The line in `preflight` about a release that is still being watched."""
+"""The lines in `preflight` about a release that is still being watched, and about [uploads]."""
 
 from flightmode.config import Config
 from flightmode.health.preflight import PartReadiness, show_findings
@@ -8,6 +8,7 @@ from flightmode.operations.clients.choose_best_status import fetch_or_none
 from flightmode.operations.hooks import ReportHooks
 from flightmode.parts.app.deploy.rules.bad_release_findings import advise_on_watch
 from flightmode.parts.app.deploy.rules.release_comparison import is_rollback_automatic
+from flightmode.parts.app.uploads.findings import check_bucket
 from flightmode.store import codec
 
 
@@ -22,4 +23,7 @@ async def _fetch_readiness(cluster: ClusterClient, config: Config) -> PartReadin
     return PartReadiness(check_service=lambda _: lines)
 
 
-HOOKS = ReportHooks(fetch_readiness=_fetch_readiness)
+HOOKS = ReportHooks(
+    check_from_here=lambda config, home: show_findings(uploads=check_bucket(config, home)),
+    fetch_readiness=_fetch_readiness,
+)

@@ -38,6 +38,7 @@ LEFT_OUT: Final = frozenset(
         "dependencies",
         "entry",
         "app",
+        "uploads",
         "cache",
         "jobs",
         "drills",

@@ -7,6 +7,7 @@ import tomlkit
 from typer.testing import CliRunner
 
 from flightmode.cli.main import app
+from flightmode.model.app.uploads import KEY_FILES, STAGING_KEY_FILES
 from flightmode.operations.local.cluster_dir import ClusterDir, load_cluster_dir
 from flightmode.operations.nodes.reinstall import load_desired_host
 from flightmode.pki import create_missing_secrets, write_private
@@ -36,6 +37,10 @@ acme_directory = "https://127.0.0.1:14000/dir"
 command = "gunicorn shop.wsgi"
 [app.staging]
 domain = "staging.example.org"
+[uploads]
+endpoint = "s3.example.org"
+bucket = "uploads"
+staging_bucket = "trials"
 [people.jo]
 name = "Jo"
 """
@@ -49,6 +54,7 @@ def make_full_directory(home: Path, more: str = "") -> Path:
     settings = tomllib.loads(toml.read_text()) | tomllib.loads(_MORE) | tomllib.loads(more)
     toml.write_text(tomlkit.dumps(settings))
     create_missing_secrets(home / "secrets", ("backup-key-id", "backup-key", "status-key-id", "status-key"))
+    create_missing_secrets(home / "secrets", (*KEY_FILES, *STAGING_KEY_FILES))
     write_private(home / "secrets" / "people-jo", "ntfy://127.0.0.1/a-secret-word\n")
     list_hosts(load_cluster_dir(toml))
     return toml

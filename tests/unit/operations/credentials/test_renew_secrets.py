@@ -115,7 +115,7 @@ def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says
 ) -> None:
     async def do_nothing(*_: object, **__: object) -> None: ...
 
-    toml, world = start("[app]\n")
+    toml, world = start("[app]\n[uploads]\n")
     monkeypatch.setattr(command, "NETWORK", world)
     monkeypatch.setattr(command, "require_no_flight", do_nothing)
     monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
@@ -166,7 +166,7 @@ async def test_nothing_changes_unless_the_whole_cluster_is_ready(start: Start) -
 def test_the_plan_changes_nothing_and_says_what_is_left_to_the_operator(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    toml = make_full_directory(tmp_path / "cluster", "[app]\n")
+    toml = make_full_directory(tmp_path / "cluster", "[app]\n[uploads]\n")
     before = read_all(toml)
     ran = flightmode(capsys, "secrets", "renew", "--plan", "--config", toml)
     assert (ran.status, read_all(toml)) == (0, before)

@@ -3,6 +3,7 @@
 It takes only the site's own lock, drains nothing, and stores nothing in etcd.
 """
 
+import asyncio
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -36,6 +37,7 @@ from flightmode.parts.app.machines.state import Problem
 from flightmode.parts.app.machines.steps import RunScript
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import PackedRelease
+from flightmode.parts.app.uploads.findings import check_bucket, require_fit_bucket
 from flightmode.pki import read_secret
 from flightmode.provision.desired.desired_state import UNITS, DesiredFile
 from flightmode.remote.port import RemoteHost
@@ -94,6 +96,8 @@ class StagingDeploy:
     async def _deploy(self, packed: PackedRelease) -> DeployResult:
         config = self.cluster_dir.config
         refuse_production_values(config, self.cluster_dir.home)
+        findings = await asyncio.to_thread(check_bucket, config, self.cluster_dir.home, of_staging=True)
+        require_fit_bucket(findings, self.report, may_stop=True)
         copy = await find_copy(self.cluster_dir, self.connect)
         self.report(f"using the staging copy on {copy.node}")
         variables = build_staging_environment(config, self.cluster_dir.home, copy.url)

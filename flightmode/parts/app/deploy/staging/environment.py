@@ -11,7 +11,9 @@ from flightmode.config.derived.derive_staging_config import derive_staging_confi
 from flightmode.errors import AppSecretsWrong
 from flightmode.model.app.app_environment_placeholders import PLACEHOLDER, fill_placeholders
 from flightmode.model.app.cache import QUEUE_DATABASE
+from flightmode.model.app.uploads import BUCKET_VARIABLE, KEY_VARIABLES
 from flightmode.parts.app.machines.provision.environment import read_app_secrets
+from flightmode.parts.app.uploads.access import build_upload_variables
 from flightmode.shell_template import sh
 
 _SECRETS_FILE_KEY: Final = "app.staging.secrets_file"
@@ -31,6 +33,7 @@ def build_staging_environment(config: Config, home: Path, database_url: str) -> 
     if config.cache.memory_mb is not None:
         cache_url = f"redis://127.0.0.1:{staging.cache_port}"
         builtin |= {"CACHE_URL": f"{cache_url}/0", "QUEUE_URL": f"{cache_url}/{QUEUE_DATABASE}"}
+    builtin |= build_upload_variables(config, home, of_staging=True)
     templates = derive_staging_config(config).app.environment
     return _TLS | builtin | fill_placeholders(templates, builtin) | read_staging_secrets(config, home)
 
@@ -59,7 +62,7 @@ def refuse_production_values(config: Config, home: Path) -> None:
     All variables count, because a name doesn't show whether its value gives access to a bucket or an account.
     """
     own_secrets = read_staging_secrets(config, home)
-    production_secrets = read_app_secrets(config, home) if own_secrets else {}
+    production_secrets = _read_production_secrets(config, home) if own_secrets else {}
     if not (names := list_production_values(config, own_secrets, production_secrets)):
         return
     secrets_file = config.app.staging.secrets_file or f"a file that {_SECRETS_FILE_KEY} names"
@@ -73,6 +76,13 @@ def refuse_production_values(config: Config, home: Path) -> None:
         f"If some are safe to share, put this under [app.staging], and remove their #:\n{shared_list}",
         hint="flightmode deploy --help",
     )
+
+
+def _read_production_secrets(config: Config, home: Path) -> dict[str, str]:
+    """The name and the key of production's bucket count too.  The site shares its endpoint and region."""
+    uploads = build_upload_variables(config, home)
+    private = {name: value for name, value in uploads.items() if name in (BUCKET_VARIABLE, *KEY_VARIABLES)}
+    return read_app_secrets(config, home) | private
 
 
 def list_production_values(

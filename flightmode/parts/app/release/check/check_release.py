@@ -109,6 +109,8 @@ def describe_setup(config: Config) -> ReleaseSetup:
         environment=app.environment,
         has_cache=config.cache.memory_mb is not None,
         cache_evicts=config.cache.memory_mb is not None and choose_eviction(config) != "noeviction",
+        has_bucket=bool(config.uploads.bucket),
+        disposable_volumes=() if app.image is None else app.image.disposable_volumes,
     )
 
 

@@ -30,7 +30,7 @@ from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 
 UPLOADS: Final = (
     "Not checked: where do your uploads go? A file on one machine is missing on the others, and "
-    "is lost with that machine. Keep uploads in an S3 bucket."
+    "is lost with that machine. Keep uploads in an S3 bucket: docs/how-to/uploads.md."
 )
 _LOOK: Final = "flightmode entry"
 _PAGE: Final = "flightmode explain entry-preflight"

@@ -19,7 +19,9 @@ from flightmode.errors import (
     RequestWrong,
     StagingCopyUnusable,
     StagingSiteUnreachable,
+    UploadsBucketUnfit,
 )
+from flightmode.health.finding import Finding, alarm
 from flightmode.model.app.app_paths import PRODUCTION, STAGING
 from flightmode.model.app.releases import DeployResult
 from flightmode.model.backups.staging_copy_record import STAGING_USER, StagingCopyRecord
@@ -204,6 +206,16 @@ async def test_a_value_of_production_stops_the_deploy_before_any_change(
     with pytest.raises(AppSecretsWrong, match=f'shared_variables = \\[\n +# "{name}",') as refusal:
         await bed.deploy()
     assert "0123456789" not in refusal.value.message
+    assert (bed.fra.files, bed.site.story) == ({}, "")
+
+
+async def test_a_key_that_reaches_production_stops_the_deploy(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    def check_bucket(*_: object, of_staging: bool) -> list[Finding]:
+        return [alarm("it reaches production", "")] if of_staging else []
+
+    monkeypatch.setattr("flightmode.parts.app.deploy.staging.deploy.check_bucket", check_bucket)
+    with pytest.raises(UploadsBucketUnfit, match="it reaches production"):
+        await bed.deploy()
     assert (bed.fra.files, bed.site.story) == ({}, "")
 
 

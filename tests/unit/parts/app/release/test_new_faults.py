@@ -13,8 +13,8 @@ NO_STYLESHEET = "/static/site.css answers 404"
 NO_SCRIPT = "/static/site.js answers with an HTML page"
 
 
-def uploads(*, is_used: bool) -> Facts:
-    return {"folders": [{"setting": "MEDIA_ROOT", "path": "media", "is_writable": False, "is_used": is_used}]}
+def uploads(*, is_used: bool, is_writable: bool = False) -> Facts:
+    return {"folders": [{"setting": "MEDIA_ROOT", "path": "media", "is_writable": is_writable, "is_used": is_used}]}
 
 
 def committed_key(setting: str) -> Facts:
@@ -33,6 +33,7 @@ def committed_key(setting: str) -> Facts:
         (committed_key("PEPPER"), committed_key("SECRET_KEY"), "SECRET_KEY is in git"),
         ({"missing": ["ONE"]}, {"missing": ["ONE", "TWO"]}, "without ONE, TWO"),
         (uploads(is_used=False), uploads(is_used=True), "MEDIA_ROOT is the read-only folder"),
+        ({}, uploads(is_used=True, is_writable=True), "MEDIA_ROOT is on each machine's own disk"),
         ({"load_error": "it took more than 30 s"}, {"is_debug": True}, "DEBUG is on"),
     ],
 )
@@ -54,11 +55,19 @@ async def test_a_new_finding_stops_a_deploy_before_its_migration(
         ({"missing": ["ONE", "TWO"]}, {"missing": ["TWO"]}),
         (committed_key("SECRET_KEY"), {**committed_key("SECRET_KEY"), "is_image": True}),
         ({}, uploads(is_used=False)),
+        (uploads(is_used=True, is_writable=True), uploads(is_used=True, is_writable=True)),
     ],
 )
 async def test_a_finding_that_is_known_or_not_definite_only_warns(site: Site, running: Facts, new: Facts) -> None:
     site.facts_of = {"a": running, "b": new}
     assert (len((await site.deploy("b")).warnings), site.releases) == (1, ["b", "b"])
+
+
+async def test_uploads_on_a_disk_stop_no_rollback(site: Site) -> None:
+    site.facts_of = {"a": uploads(is_used=True, is_writable=True), "b": {}}
+    await site.deploy("b")
+    await site.deploys().rollback()
+    assert site.releases == ["a", "a"]
 
 
 async def test_a_sites_first_tasks_name_the_order_that_works(site: Site) -> None:

@@ -332,5 +332,29 @@ def test_no_folder_of_one_machine_is_offered_for_uploads(facts: ReleaseFacts) ->
     assert ("in a bucket" in text, "/home" in text, "~/" in text) == (True, False, False)
 
 
+@pytest.mark.parametrize(
+    ("setting", "path", "framework", "verdict"),
+    [
+        ("UPLOAD_FOLDER", "/home/photos", "flask", "stop"),
+        ("UPLOAD_FOLDER", "/home/templates", "flask", "stop"),
+        ("UPLOAD_FOLDER", "/tmp/incoming", "flask", "warn"),
+        ("TEMP_UPLOAD_DIR", "/home/incoming", "flask", "warn"),
+        ("MEDIA_ROOT", "/tmp/media", "django", "stop"),
+    ],
+)
+def test_uploads_on_a_disk_stop_unless_they_may_only_pass_through(
+    setting: str, path: str, framework: str, verdict: str
+) -> None:
+    facts = ReleaseFacts(folders=[FolderFact(setting, path, True, True)], framework=framework)
+    assert judge(facts).startswith(verdict)
+
+
+@pytest.mark.parametrize("has_bucket", [False, True])
+def test_the_remedy_names_the_table_only_if_it_is_missing(has_bucket: bool) -> None:
+    facts = ReleaseFacts(folders=[FolderFact("UPLOAD_FOLDER", "/home/photos", True, True)])
+    (finding,) = judge_release([facts], replace(SETUP, has_bucket=has_bucket))
+    assert ("[uploads]" in str(finding), "AWS_STORAGE_BUCKET_NAME" in str(finding)) == (not has_bucket, True)
+
+
 def test_the_probe_knows_an_images_archive() -> None:
     assert IMAGE_FILE.encode() == project_files.IMAGE_FILE

@@ -19,6 +19,8 @@ class ReleaseSetup:
     environment: Mapping[str, str] = field(default_factory=dict)
     has_cache: bool = False
     cache_evicts: bool = False
+    has_bucket: bool = False
+    disposable_volumes: Sequence[str] = ()
     replaces_release: bool = False
     """Whether another release runs.  `provision` would start a new worker in that one."""
 

@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from flightmode.model.text.printable import escape_unprintable
-from flightmode.parts.app.release.check.probe.facts import DatabaseFact, KeyFact, QueueFact, ReleaseFacts
+from flightmode.parts.app.release.check.probe.facts import DatabaseFact, FolderFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.variable_names import find_address_part
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, ReleaseSetup
 from flightmode.parts.app.release.check.rules.named_variables import advise_on_named_variables, describe_given_value
@@ -65,6 +65,7 @@ _MISSING_LIBRARY: Final = re.compile(
 _READ_ONLY_SESSION: Final = re.compile("session is read-only|could not make a writable connection")
 _UPLOADS: Final = re.compile(r"(?i)upload|media|attachment|storage")
 """In the name of a setting or folder whose files customers expect on each machine."""
+_TEMPORARY: Final = re.compile(r"(?i)(?<![a-z])te?mp(orary)?(?![a-z])")
 _WORKER_AFTER_CODE: Final = (
     "If the running release can't start that worker, first deploy with --despite-findings, and then add it. "
     "Tasks wait in their queue meanwhile."
@@ -334,7 +335,13 @@ def _judge_folders(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
             remedy = ()
         else:
             remedy = ("Only for files that may be lost with a machine:", suggest_folder(folder, facts, setup))
-        yield ReleaseFinding(text, remedy, folder.is_used and not folder.is_writable)
+        yield ReleaseFinding(text, remedy, folder.is_used and not _may_be_scratch_space(folder, facts))
+
+
+def _may_be_scratch_space(folder: FolderFact, facts: ReleaseFacts) -> bool:
+    """Whether the application may only process a file there, and keep none.  Django's storages are for keeping."""
+    is_temporary = _TEMPORARY.search(folder.setting) or folder.path.startswith(("/tmp", "/var/tmp"))
+    return folder.is_writable and facts.framework != "django" and bool(is_temporary)
 
 
 def _judge_services(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFinding]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import PurePosixPath
 from typing import Final
 
+from flightmode.model.app.uploads import BUCKET_VARIABLE, KEY_FILES
 from flightmode.parts.app.release.check.probe.facts import FolderFact, KeyFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.variable_names import SIGNING_KEY, find_address_part
 from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
@@ -21,12 +22,17 @@ PACKAGE_OF_MODULE: Final = {
 ENABLE_CACHE: Final = "[cache] memory_mb = 256"
 USE_BUCKET: Final = "Keep uploads in a bucket, which outlives a machine: docs/how-to/uploads.md."
 _BUCKET_VARIABLES: Final = {
-    "endpoint_url": "UPLOADS_ENDPOINT",
-    "region_name": "UPLOADS_REGION",
-    "bucket_name": "UPLOADS_BUCKET",
-    "access_key": "UPLOADS_KEY_ID",
-    "secret_key": "UPLOADS_KEY",
+    "bucket_name": BUCKET_VARIABLE,
+    "endpoint_url": "AWS_S3_ENDPOINT_URL",
+    "addressing_style": "AWS_S3_ADDRESSING_STYLE",
 }
+_ADD_BUCKET: Final = (
+    '[uploads] bucket = "<its name>"',
+    '[uploads] endpoint = "<its host name>"',
+    '[uploads] region = "<its region>"',
+    f"{' and '.join(KEY_FILES)} in the secrets directory, with mode 0600: a key for that bucket alone",
+)
+_MOVE_FILES: Final = "If customers have uploaded files already, move them into the bucket as that page says."
 _QUEUE_URL: Final = 'os.environ["QUEUE_URL"]'
 _QUEUE_CODE: Final = {
     "Celery's broker": f"Celery's broker_url = {_QUEUE_URL}",
@@ -190,8 +196,11 @@ def suggest_new_secret(key: KeyFact, variable: str, setup: ReleaseSetup) -> tupl
 
 def suggest_bucket(folder: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup) -> tuple[str, ...]:
     """Return the lines of docs/how-to/uploads.md.  No local folder is offered: the other machines would answer 404."""
+    lines = [USE_BUCKET, *(() if setup.has_bucket else _ADD_BUCKET)]
+    lines += [_MOVE_FILES] if folder.is_writable and setup.replaces_release else []
     if facts.framework != "django":
-        return (USE_BUCKET, "in the code: store these files there, such as with boto3, or in PostgreSQL")
+        upload = f'boto3.client("s3").upload_fileobj(file, os.environ["{BUCKET_VARIABLE}"], name)'
+        return (*lines, format_packages(facts, "boto3"), f"in the code: store each file with {upload}")
     options = "".join(f'"{option}": os.environ["{name}"], ' for option, name in _BUCKET_VARIABLES.items())
     options += '"signature_version": "s3v4", "file_overwrite": False'
     storage = f'{{"BACKEND": "storages.backends.s3.S3Storage", "OPTIONS": {{{options}}}}}'
@@ -199,14 +208,7 @@ def suggest_bucket(folder: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup)
     code = f'import os; STORAGES = {{"default": {storage}, "staticfiles": {static}}}'
     if "STORAGES" in facts.storage_settings:
         code = f'import os; STORAGES["default"] = {storage}'
-    lines = [
-        USE_BUCKET,
-        format_packages(facts, "django-storages[s3]"),
-        *(f"{setup.secrets_file}: {name}=<its value>" for name in _BUCKET_VARIABLES.values()),
-        f"{setup.secrets_file}: AWS_REQUEST_CHECKSUM_CALCULATION=when_required",
-        f"{setup.secrets_file}: AWS_RESPONSE_CHECKSUM_VALIDATION=when_required",
-        format_code(code, facts),
-    ]
+    lines += [format_packages(facts, "django-storages[s3]"), format_code(code, facts)]
     if older := [name for name in facts.storage_settings if name != "STORAGES"]:
         lines.append(format_code(f"move {' and '.join(older)} into STORAGES, which needs Django 4.2", facts))
     if folder.setting.startswith("the storage of"):
