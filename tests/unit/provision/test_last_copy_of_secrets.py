@@ -8,6 +8,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app import app_paths
+from flightmode.model.app.uploads import BUCKET_VARIABLE
 from flightmode.parts.app.deploy.provision.facts import SCRIPT, parse_app_facts
 from flightmode.parts.app.machines.provision.environment import render_environment_file
 from flightmode.provision.desired_with_parts import build_desired_host
@@ -27,8 +28,14 @@ OURS = {"PORT": "8000", "DATABASE_URL": "postgresql://"}
         (WITH_FILE, {"CACHE_URL"}, {}, False),
         (f'{WITH_FILE}environment.MODE = "x"\n', {"MODE"}, {"MODE": "x"}, False),
         (PLAIN, {"SECRET_KEY"}, {}, False),
+        (
+            f'{WITH_FILE}[uploads]\nbucket = "files"\nendpoint = "s3.test"',
+            {"SECRET_KEY"},
+            {BUCKET_VARIABLE: "files"},
+            True,
+        ),
     ],
-    ids=["empty file", "one removed", "never had any", "no secret", "no file named"],
+    ids=["empty file", "one removed", "never had any", "no secret", "no file named", "only a bucket"],
 )
 def test_only_an_empty_file_in_the_place_of_secrets_is_refused(
     text: str, installed: set[str], wanted: dict[str, str], is_refused: bool

@@ -10,6 +10,7 @@ from dotenv.parser import Binding, parse_stream
 
 from flightmode.config import Config
 from flightmode.config.rules.environment_rules import VARIABLE
+from flightmode.config.rules.uploads_rules import list_upload_variables
 from flightmode.errors import AppSecretsWrong
 from flightmode.model.app.app_environment_placeholders import fill_placeholders
 from flightmode.model.text.text_file import decode_text_file
@@ -18,6 +19,7 @@ from flightmode.parts.app.machines.provision.secret_references import (
     expand_references,
     find_reference_problem,
 )
+from flightmode.parts.app.uploads.access import build_upload_variables
 from flightmode.parts.cache.provision.credentials import cache_url, queue_url
 from flightmode.pki.private_files import check_private
 from flightmode.provision.credentials.app_login_passwords import build_database_url
@@ -33,7 +35,7 @@ def build_app_environment(config: Config, home: Path) -> dict[str, str]:
 
     Raises AppSecretsWrong, FileMissing, FileUnsafe.
     """
-    ours = _build_flightmode_variables(config, home)
+    ours = _build_flightmode_variables(config, home) | build_upload_variables(config, home)
     return {**_build_defaults(config, home), **read_app_secrets(config, home, reserved=ours), **ours}
 
 
@@ -63,6 +65,7 @@ def read_app_secrets(config: Config, home: Path, *, reserved: Collection[str] = 
     secrets = dict[str, str]()
     if reserved is _ALWAYS_OURS and config.cache.memory_mb is not None:
         reserved = (*_ALWAYS_OURS, "CACHE_URL")
+    reserved = (*reserved, *list_upload_variables(config))
     set_elsewhere = {*reserved, *config.app.environment, *(() if config.cache.memory_mb is None else ("QUEUE_URL",))}
     for written in parse_stream(io.StringIO(_read_secrets_file(path))):
         line = f"line {_binding_line_number(written)}"
@@ -144,7 +147,7 @@ def parse_environment_file(environment: bytes) -> dict[str, str]:
 
 def recover_secrets_file(environment: bytes, config: Config, home: Path) -> str:
     """Return the text of a secrets file from a machine's `render_environment_file`, for `regain`."""
-    ours = _build_flightmode_variables(config, home)
+    ours = {*_build_flightmode_variables(config, home), *list_upload_variables(config)}
     defaults = _build_defaults(config, home)
     lines = []
     for name, value in parse_environment_file(environment).items():

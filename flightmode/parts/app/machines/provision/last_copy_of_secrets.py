@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.app import app_paths
+from flightmode.config.rules.uploads_rules import list_upload_variables
+from flightmode.model.app import app_paths, uploads
 from flightmode.model.text.plural import join_first_names
 from flightmode.parts.app.machines.provision.environment import parse_environment_file
 from flightmode.provision.desired.desired_state import DesiredHost
@@ -20,7 +21,7 @@ def list_secret_obstacles(config: Config, host: DesiredHost, facts: HostFacts) -
     contents = [file.content for file in host.app_files if file.path == app_paths.ENVIRONMENT]
     if config.app.secrets_file is None or not contents:
         return
-    not_secret = {*_FLIGHTMODE_VARIABLES, *config.app.environment}
+    not_secret = {*_FLIGHTMODE_VARIABLES, *config.app.environment, *list_upload_variables(config)}
     installed = facts.app.variables - not_secret - _parse_plain_variables(facts.toml)
     wanted = parse_environment_file(contents[0]).keys() - not_secret
     if installed and not wanted:
@@ -32,8 +33,9 @@ def list_secret_obstacles(config: Config, host: DesiredHost, facts: HostFacts) -
 
 
 def _parse_plain_variables(toml: bytes) -> set[str]:
-    """Return the names in [app.environment] of a host's own flightmode.toml, or none if that is damaged."""
+    """Return the variables that a host's own flightmode.toml sets, or none if that is damaged."""
     try:
-        return set(tomllib.loads(toml.decode("utf-8-sig"))["app"]["environment"])
-    except ValueError, KeyError, TypeError:
+        tables = tomllib.loads(toml.decode("utf-8-sig"))
+        return {*tables["app"].get("environment", ()), *(uploads.VARIABLES if tables.get("uploads") else ())}
+    except ValueError, KeyError, TypeError, AttributeError:
         return set()
