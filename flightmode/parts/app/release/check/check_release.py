@@ -44,7 +44,7 @@ async def check_release(
     """Run the probe on the machines at the same time.  A probe that fails gives a finding, and no error."""
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
-    image_findings = [] if image is None else list(judge_image(image))
+    image_findings = [] if image is None else list(judge_image(image, setup.disposable_volumes))
     if image is not None and image.entrypoint:
         text = "Could not ask about the application's settings, because the image's ENTRYPOINT may change them."
         return [*image_findings, ReleaseFinding(text)]

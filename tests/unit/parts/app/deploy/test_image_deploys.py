@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.config.app import Application, Image
-from flightmode.errors import ChunksMissing, ReleaseMisconfigured
+from flightmode.errors import ChunksMissing, ConfigInvalid, ReleaseMisconfigured
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ImageLayer, ImageRelease
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
@@ -17,7 +17,9 @@ from flightmode.parts.app.machines import disk_scripts, steps
 from flightmode.parts.app.machines.image_access import list_drop_ins
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, write_image_archive
-from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure
+from flightmode.parts.app.release.check.check_release import describe_setup
+from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
+from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure, judge_image
 from flightmode.parts.app.release.image import pack
 from flightmode.parts.app.release.image import steps as image_scripts
 from flightmode.parts.app.release.image.steps import ListChunks, ReceiveChunk, SendChunk
@@ -133,6 +135,19 @@ async def test_a_volume_stops_a_first_deploy_even_if_a_node_without_the_upload_t
     assert error is not None
     assert (error.code, "VOLUME '/data', which" in error.message) == (ReleaseMisconfigured.code, True)
     assert images.cluster.releases == ["", ""]
+
+
+def test_the_printed_line_makes_a_volume_disposable() -> None:
+    def judge(lines: str) -> list[ReleaseFinding]:
+        setup = describe_setup(parse_config(f"{WITH_ENTRY}\n[app.image]\n{lines}", name="it"))
+        return list(judge_image(replace(make_image(), volumes=("/cache/", "logs")), setup.disposable_volumes))
+
+    warning, refusal = judge('disposable_volumes = ["/cache"]')
+    assert (warning.is_sure, refusal.is_sure, refusal.faults) == (False, True, ("volume /logs",))
+    pasted = judge(refusal.remedy[-1].removeprefix("[app.image] "))
+    assert [(finding.is_sure, "read-only" in finding.text) for finding in pasted] == [(False, True)] * 2
+    with pytest.raises(ConfigInvalid, match="absolute path"):
+        judge('disposable_volumes = ["logs"]')
 
 
 async def test_the_conductor_stops_at_a_volume_that_the_running_image_lacks(images: ImageCluster) -> None:

@@ -1,7 +1,9 @@
 """Says what an image needs and does not get here, before it starts and after it has failed.  Pure."""
 
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from pathlib import PurePosixPath
 from typing import Final
 
 from flightmode.config import Config
@@ -16,15 +18,21 @@ _NEEDS_ROOT: Final = re.compile(
 )
 
 
-def judge_image(image: ImageRelease) -> Iterator[ReleaseFinding]:
+def judge_image(image: ImageRelease, disposable_volumes: Sequence[str]) -> Iterator[ReleaseFinding]:
     """Yield what the image's own configuration shows."""
-    if volumes := [path for path in image.volumes if not _WRITABLE.fullmatch(path)]:
+    disposable = {*map(PurePosixPath, disposable_volumes)}
+    declared = [str(PurePosixPath("/", path)) for path in image.volumes if not _WRITABLE.fullmatch(path)]
+    for path in (path for path in declared if PurePosixPath(path) in disposable):
+        yield ReleaseFinding(f"The disposable VOLUME {path!a} is read-only here. Only /tmp and $HOME take files.")
+    if volumes := [path for path in declared if PurePosixPath(path) not in disposable]:
         named = " and ".join(map(ascii, volumes[:5]))
         yield ReleaseFinding(
             f"The image expects to write to its VOLUME {named}, which is read-only here.",
             (
                 "Files on one machine's disk would be missing on the others, and be lost with that machine.",
-                "Keep them in the database or in object storage, and remove the VOLUME line.",
+                "Keep them in the database or in a bucket (docs/how-to/uploads.md), and remove the VOLUME line.",
+                "Or, if nothing there must be kept:",
+                f"[app.image] disposable_volumes = {json.dumps([*disposable_volumes, *volumes])}",
             ),
             is_sure=True,
             faults=tuple(f"volume {path}" for path in volumes),
