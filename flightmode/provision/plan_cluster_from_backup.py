@@ -68,6 +68,19 @@ def refuse_scheduled_jobs(config: Config) -> None:
         )
 
 
+def refuse_uploads_bucket(config: Config) -> None:
+    """Raise RequestWrong if the new cluster's application would get a bucket that production may still use."""
+    if config.uploads.bucket:
+        raise RequestWrong(
+            f"the new cluster's application could overwrite and delete your customers' files in "
+            f"{config.uploads.bucket}.\n"
+            "If production is gone, type the command again with --take-web-traffic --run-jobs.\n"
+            "For an exercise, remove [uploads] from its flightmode.toml.",
+            hint="flightmode explain everything-is-gone",
+            changed_nothing=True,
+        )
+
+
 def add_restore_to_plans(config: Config, plans: list[HostPlan], backup: BackupStartPoint) -> list[HostPlan]:
     """Add a restore to the first database node's plan, before its PostgreSQL starts.
 

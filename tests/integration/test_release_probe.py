@@ -195,6 +195,16 @@ def test_a_folder_on_one_disk_stops_only_a_project_that_stores_files(release: Re
     assert ("own disk" in sure, "[uploads] bucket = " in sure, others) == (True, True, "")
 
 
+def test_a_library_s_file_field_stops_no_project_without_a_media_root(release: Release) -> None:
+    library = release.base / "site" / "gallery"
+    library.mkdir(parents=True)
+    (library / "__init__.py").touch()
+    (library / "models.py").write_text(PHOTO)
+    more = f'import sys; sys.path.append("{library.parent}"); INSTALLED_APPS += ["gallery"]'
+    sure, others = release.check_django(more)
+    assert (sure, "MEDIA_ROOT" in others) == ("", True)
+
+
 def test_a_factory_that_fails_is_asked_about_what_it_has_set_up(release: Release) -> None:
     files = {"web.py": FLASK % 'os.getenv("LOG_TO_STDOUT") or os.mkdir("logs")'}
     sure, _ = release.check("gunicorn 'web:make()'", files)

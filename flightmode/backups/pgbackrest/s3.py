@@ -50,7 +50,7 @@ and the last is Backblaze's, which has no code of its own."""
 
 @dataclass(frozen=True, slots=True)
 class S3Bucket:
-    """A bucket, and the key that signs requests to it."""
+    """A bucket, and the key that signs requests to it.  With an empty `key_id`, they are anonymous."""
 
     place: BackupStorage | StatusPage
     key_id: str = field(repr=False)
@@ -184,9 +184,11 @@ def _build_signed_request(
     for scope_part in scope.split("/"):
         signing_key = hmac.digest(signing_key, scope_part.encode(), "sha256")
     signature = hmac.new(signing_key, string_to_sign.encode(), "sha256").hexdigest()
-    headers["authorization"] = (
-        f"AWS4-HMAC-SHA256 Credential={bucket.key_id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}"
-    )
+    if bucket.key_id:
+        credential = f"Credential={bucket.key_id}/{scope}"
+        headers["authorization"] = (
+            f"AWS4-HMAC-SHA256 {credential}, SignedHeaders={signed_headers}, Signature={signature}"
+        )
 
     if not isinstance(body, bytes):
         headers["content-length"] = str(os.fstat(body.fileno()).st_size)

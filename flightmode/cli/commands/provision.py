@@ -32,6 +32,7 @@ from flightmode.provision.plan_cluster_from_backup import (
     BackupStartPoint,
     refuse_scheduled_jobs,
     refuse_traffic_steering,
+    refuse_uploads_bucket,
 )
 from flightmode.provision.rollout.host_restart_order import format_rolling_steps
 from flightmode.shell_template import sh
@@ -138,7 +139,7 @@ def _refuse_old_cluster(cluster_dir: ClusterDir, names: Sequence[str], backup: B
 def _check_uploads(cluster_dir: ClusterDir, report: Report, *, may_stop: bool) -> None:
     """A storage that does not answer only gives a warning, because the machines must be repairable without it."""
     findings = check_bucket(cluster_dir.config, cluster_dir.home)
-    require_fit_bucket(findings, report, may_stop=may_stop, override="To go on anyway, add --despite-findings")
+    require_fit_bucket(findings, report, may_stop=may_stop, ending="To go on anyway, add --despite-findings")
 
 
 def _mark_restore(cluster_dir: ClusterDir, backup: BackupStartPoint | None) -> None:
@@ -156,6 +157,8 @@ def _refuse_production_work(cluster_dir: ClusterDir, *, takes_traffic: bool, run
         refuse_traffic_steering(cluster_dir.config)
     if not runs_jobs:
         refuse_scheduled_jobs(cluster_dir.config)
+    if not (takes_traffic or runs_jobs):
+        refuse_uploads_bucket(cluster_dir.config)
 
 
 def _warn_about_project(cluster_dir: ClusterDir, report: Report) -> None:

@@ -32,6 +32,7 @@ def find_uploads_problems(config: Config) -> Iterator[ConfigProblem]:
 
 
 def _find_address_mistakes(uploads: Uploads, bucket: str) -> Iterator[tuple[str, str]]:
+    """Apply the rules of [backup], without their last sentence about `path`, which [uploads] lacks."""
     for key, text in find_backup_mistakes(Backup.model_construct(**dict(uploads.locate_bucket(bucket)))):
         yield key, text.replace('kind = "s3"', "[uploads]").partition(". A ")[0]
 

@@ -8,7 +8,7 @@ from flightmode.operations.clients.choose_best_status import fetch_or_none
 from flightmode.operations.hooks import ReportHooks
 from flightmode.parts.app.deploy.rules.bad_release_findings import advise_on_watch
 from flightmode.parts.app.deploy.rules.release_comparison import is_rollback_automatic
-from flightmode.parts.app.uploads.findings import check_bucket
+from flightmode.parts.app.uploads.findings import check_both_buckets
 from flightmode.store import codec
 
 
@@ -24,6 +24,6 @@ async def _fetch_readiness(cluster: ClusterClient, config: Config) -> PartReadin
 
 
 HOOKS = ReportHooks(
-    check_from_here=lambda config, home: show_findings(uploads=check_bucket(config, home)),
+    check_from_here=lambda config, home: show_findings(uploads=check_both_buckets(config, home)),
     fetch_readiness=_fetch_readiness,
 )

@@ -14,7 +14,10 @@ from flightmode.shell_template import sh
 
 
 def open_bucket(config: Config, home: Path, *, of_staging: bool = False) -> S3Bucket:
-    """Return production's or the staging site's bucket, with its key.  Raises FileMissing, FileUnsafe."""
+    """Return production's or the staging site's bucket, with its key.
+
+    Raises FileUnsafe, or FileMissing if the bucket has no key of its own.
+    """
     bucket = config.uploads.staging_bucket if of_staging else config.uploads.bucket
     names = STAGING_KEY_FILES if of_staging else KEY_FILES
     secrets_dir = home / "secrets"

@@ -1,9 +1,11 @@
 """Finds out what a key can do in its own bucket, and in one that it must not reach.  All calls block."""
 
+import html
+import re
 import secrets
 from base64 import b64encode
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import quote
 
@@ -18,11 +20,12 @@ from flightmode.backups.pgbackrest.s3 import (
 
 _TIMEOUT_S: Final = 10.0
 _CONTENT: Final = b"Flightmode tests this bucket. This file may be deleted.\n"
-_SUCCESS: Final = (200, 204)
+_SUCCESS: Final = (200, 204, 206)
+_FIRST_BYTE: Final = {"range": "bytes=0-0"}
 _REFUSALS: Final = ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "Unauthorized")
 _FOREIGN_KEY: Final = b"Credential access key has length"
 """Cloudflare answers another provider's key with this text and status 400."""
-_PAST_AUTHORIZATION: Final = ("NoSuchKey", "NoSuchVersion", "BadDigest")
+_PAST_AUTHORIZATION: Final = ("NoSuchKey", "NoSuchVersion", "BadDigest", "InvalidRange")
 """A storage gives these errors only to a key that has the right."""
 
 
@@ -53,15 +56,17 @@ class ReachTrial:
 
     allowed_actions: tuple[str, ...]
     unclear: FailedRequest | None
-    """The first request that was neither allowed nor refused."""
+    """Why the other actions are not known to be forbidden."""
 
 
 def try_using(bucket: S3Bucket) -> UseTrial:
-    """Write, read and delete a small file, and look for its old version.  That stays if the key can't delete it."""
+    """Write, list, read and delete a small file, and look for its old version, which may have to stay."""
     name = _make_test_name()
     written = _send(bucket, "PUT", name, headers=_describe_body(_CONTENT), body=_CONTENT)
     if written.status not in _SUCCESS:
         return UseTrial(_describe_failure("write", written))
+    # Without this right, a missing file gives 403, and django-storages can't find a free name for an upload.
+    listed = _list_one_file(bucket, name)
     read = _send(bucket, "GET", name)
     deleted = _send(bucket, "DELETE", name)
     keeps_versions = _has_kept_version(bucket, name, written, deleted)
@@ -70,41 +75,70 @@ def try_using(bucket: S3Bucket) -> UseTrial:
         return UseTrial(_describe_failure("read", read))
     if read.body != _CONTENT:
         return UseTrial(FailedRequest("read", "the file came back with other content", is_definite=True))
+    if listed.status != 200:
+        return UseTrial(_describe_failure("list", listed))
     if deleted.status not in _SUCCESS:
         return UseTrial(_describe_failure("delete", deleted))
     return UseTrial(None, keeps_versions, bool(expires_versions_early(_send(bucket, "GET", "", "lifecycle="))))
 
 
-def try_reaching(bucket: S3Bucket, folder: str, known_file: str = "") -> ReachTrial:
-    """Try to list, read, write and delete in a folder, and harm no file.
+def try_reaching(own: S3Bucket, foreign: S3Bucket, folder: str, *, may_be_public: bool = False) -> ReachTrial:
+    """Try to list, read, write and delete in a folder of `foreign` with the key of `own`, and harm no file.
 
-    The key must be known to work elsewhere, because a mistyped key is refused too.  `known_file` should exist in the
-    folder: a storage tells only a key that may list that a file is missing.  The write has a wrong checksum, and the
-    deletes name a file that does not exist.
+    That key must be known to work, because a mistyped key is refused too.  The write has a wrong checksum, and the
+    deletes name a file that does not exist.  With `may_be_public`, a file that anybody can read does not count.
     """
+    bucket = replace(own, place=foreign.place)
     prefix = f"{folder.strip('/')}/".lstrip("/")
     absent_file = prefix + _make_test_name()
-    requests = (
-        ("list", "GET", "", f"list-type=2&max-keys=1&prefix={quote(prefix, safe='')}"),
-        ("read", "GET", prefix + known_file if known_file else absent_file, ""),
-        ("write", "PUT", absent_file, ""),
-        ("delete", "DELETE", absent_file, ""),
-        ("delete", "DELETE", absent_file, _select("null")),
-    )
-    allowed_actions = []
-    unclear = None
-    for action, method, name, query in requests:
-        if method == "PUT":
-            response = _send(bucket, method, name, headers=_describe_body(b"other content"), body=_CONTENT)
-        else:
-            response = _send(bucket, method, name, query)
-        if response.status in _SUCCESS or read_xml_element(response, "Code") in _PAST_AUTHORIZATION:
-            allowed_actions.append(action)
-        elif not _is_refusal(response):
-            unclear = unclear or _describe_failure(action, response)
-        if response.status == 0:
-            break
-    return ReachTrial(tuple(dict.fromkeys(allowed_actions)), unclear)
+    owners_listing = _list_one_file(foreign, prefix)
+    if owners_listing.status == 0:
+        return ReachTrial((), _describe_failure("list", owners_listing))
+
+    # Amazon answers 403 for a missing file to a key that may read but not list, so only a real file is a test.
+    file = _find_listed_file(owners_listing) or absent_file
+    responses = [("list", _list_one_file(bucket, prefix))]
+    if not (may_be_public and _is_public(foreign, file)):
+        responses.append(("read", _send(bucket, "GET", file, headers=_FIRST_BYTE)))
+    written = _send(bucket, "PUT", absent_file, headers=_describe_body(b"other content"), body=_CONTENT)
+    deleted = _send(bucket, "DELETE", absent_file)
+    # Deleting a version is a right of its own.  This also removes the marker, if the last request has made one.
+    purged = _send(bucket, "DELETE", absent_file, _select(deleted.version_id or "null"))
+    responses += [("write", written), ("delete", deleted), ("delete", purged)]
+    allowed_actions = dict.fromkeys(action for action, response in responses if _is_allowed(response))
+    return ReachTrial(tuple(allowed_actions), _find_unclear_request(responses, owners_listing))
+
+
+def _find_unclear_request(
+    responses: Sequence[tuple[str, S3Response]], owners_listing: S3Response
+) -> FailedRequest | None:
+    for action, response in responses:
+        if not (_is_allowed(response) or _is_refusal(response)):
+            return _describe_failure(action, response)
+    is_key_known = any(read_xml_element(response, "Code") == "AccessDenied" for _, response in responses)
+    if is_key_known and owners_listing.status != 200:
+        # A bucket that admits only the servers' addresses refuses every key from this computer.
+        failure = _describe_failure("reach", owners_listing)
+        return replace(failure, reason=f"that bucket's own key fails from this computer too: {failure.reason}")
+    return None
+
+
+def _list_one_file(bucket: S3Bucket, prefix: str) -> S3Response:
+    return _send(bucket, "GET", "", f"list-type=2&max-keys=1&prefix={quote(prefix, safe='')}")
+
+
+def _find_listed_file(listing: S3Response) -> str:
+    """Return the name of the first file, or an empty string."""
+    element = re.search(r"<Key>([^<]+)</Key>", listing.body.decode(errors="replace"))
+    return html.unescape(element[1]) if element and listing.status == 200 else ""
+
+
+def _is_public(bucket: S3Bucket, name: str) -> bool:
+    return _is_allowed(_send(replace(bucket, key_id="", key=""), "GET", name, headers=_FIRST_BYTE))
+
+
+def _is_allowed(response: S3Response) -> bool:
+    return response.status in _SUCCESS or read_xml_element(response, "Code") in _PAST_AUTHORIZATION
 
 
 def _has_kept_version(bucket: S3Bucket, name: str, written: S3Response, deleted: S3Response) -> bool | None:

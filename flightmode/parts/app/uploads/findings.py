@@ -9,16 +9,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from flightmode.backups.pgbackrest.s3 import S3Bucket
+from flightmode.backups.pgbackrest.settings import KEY, KEY_ID, SECOND_FILES
 from flightmode.config import Config
 from flightmode.config.backup import BackupStorage, BackupStorageKind
 from flightmode.config.derived.backup_places import with_second_storage
 from flightmode.errors import FileMissing, FileUnsafe, UploadsBucketUnfit
 from flightmode.health.finding import Finding, Level, confirm, warn
+from flightmode.model.app.uploads import KEY_FILES, STAGING_KEY_FILES
 from flightmode.model.backups.deletion_protection_report import NOTICE_DAYS
 from flightmode.model.text.plural import format_count
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.uploads.access import open_bucket
 from flightmode.parts.app.uploads.bucket_trial import UseTrial, try_reaching, try_using
+from flightmode.path_exists import path_exists
+from flightmode.pki.passwords import read_secret
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +31,9 @@ class _ForbiddenPlace:
 
     content: str
     storage: BackupStorage
-    known_file: str = ""
+    key_files: tuple[str, str]
+    """The secrets with the ID and the key of its rightful user."""
+    may_be_public: bool = False
 
 
 def check_bucket(config: Config, home: Path, *, of_staging: bool = False) -> list[Finding]:
@@ -39,25 +45,35 @@ def check_bucket(config: Config, home: Path, *, of_staging: bool = False) -> lis
     except (FileMissing, FileUnsafe) as failure:
         return [replace(_doubt(f"it is unknown whether uploads work: {failure.message}"), remedy=failure.hint_text)]
     name = bucket.place.bucket
+    whose = "the staging site's" if of_staging else "the application's"
     trial = try_using(bucket)
     if trial.failure is None:
-        findings = [confirm(f"the application's key can write, read and delete in {name}")]
+        findings = [confirm(f"{whose} key can write, list, read and delete in {name}")]
         # Nobody needs the staging site's files back.
         findings += [] if of_staging else [_judge_versions(name, trial)]
-        return findings + [_check_reach(bucket, place) for place in _list_forbidden_places(config, of_staging)]
+        return findings + [_check_reach(bucket, place, home) for place in _list_forbidden_places(config, of_staging)]
     if trial.failure.is_definite:
-        return [_alarm(f"the application's key can't {trial.failure.action} in {name} ({trial.failure.reason})")]
+        return [_alarm(f"{whose} key can't {trial.failure.action} in {name} ({trial.failure.reason})")]
     return [_doubt(f"it is unknown whether {name} takes uploads, and what its key can reach ({trial.failure.reason})")]
 
 
-def require_fit_bucket(findings: Sequence[Finding], report: Report, *, may_stop: bool, override: str = "") -> None:
-    """Raise UploadsBucketUnfit for the alarms, and warn of the other faults.  `override` ends the error's text."""
+def check_both_buckets(config: Config, home: Path) -> list[Finding]:
+    """Return the findings for `preflight`.  A staging site whose key is not saved yet can't have been given one."""
+    findings = check_bucket(config, home)
+    key_files = [home / "secrets" / name for name in STAGING_KEY_FILES]
+    if config.uploads.staging_bucket and all(map(path_exists, key_files)):
+        findings += check_bucket(config, home, of_staging=True)
+    return findings
+
+
+def require_fit_bucket(findings: Sequence[Finding], report: Report, *, may_stop: bool, ending: str = "") -> None:
+    """Raise UploadsBucketUnfit for the alarms, and warn of the other faults.  `ending` is added to the error's text."""
     stopping = [finding for finding in findings if may_stop and finding.level == Level.ALARM]
     for finding in findings:
         if finding.level != Level.OK and finding not in stopping:
             report(Caution(f"warning: {finding.what}. Type: {finding.remedy}"))
     if stopping:
-        text = f"[uploads]: {'; '.join(finding.what for finding in stopping)}. {override}".rstrip(". ")
+        text = f"[uploads]: {'; '.join(finding.what for finding in stopping)}. {ending}".rstrip(". ")
         raise UploadsBucketUnfit(text, changed_nothing=True)
 
 
@@ -73,17 +89,23 @@ def _judge_versions(name: str, trial: UseTrial) -> Finding:
 
 
 def _list_forbidden_places(config: Config, of_staging: bool) -> Iterator[_ForbiddenPlace]:
-    for storage in (config.backup, with_second_storage(config.backup)):
+    second_key_files = (SECOND_FILES[KEY_ID], SECOND_FILES[KEY])
+    for storage, key_files in ((config.backup, (KEY_ID, KEY)), (with_second_storage(config.backup), second_key_files)):
         if storage is not None and storage.kind is BackupStorageKind.S3:
-            yield _ForbiddenPlace("the backups", storage, f"backup/{config.cluster.name}/backup.info")
+            yield _ForbiddenPlace("the backups", storage, key_files)
     if of_staging:
-        yield _ForbiddenPlace("production's uploads", config.uploads.locate_bucket(config.uploads.bucket))
+        production = config.uploads.locate_bucket(config.uploads.bucket)
+        yield _ForbiddenPlace("production's uploads", production, KEY_FILES, may_be_public=True)
 
 
-def _check_reach(own: S3Bucket, place: _ForbiddenPlace) -> Finding:
-    trial = try_reaching(replace(own, place=place.storage), place.storage.path, place.known_file)
+def _check_reach(own: S3Bucket, place: _ForbiddenPlace, home: Path) -> Finding:
     key = f"the key of {own.place.bucket}"
     target = f"{place.content} in {place.storage.bucket}"
+    try:
+        foreign = S3Bucket(place.storage, *(read_secret(home / "secrets", name) for name in place.key_files))
+    except (FileMissing, FileUnsafe) as failure:
+        return _doubt(f"it is unknown whether {key} can reach {target}: {failure.message}")
+    trial = try_reaching(own, foreign, place.storage.path, may_be_public=place.may_be_public)
     if trial.allowed_actions:
         return _alarm(f"{key} can reach {target} ({', '.join(trial.allowed_actions)}): limit it to its own bucket")
     if trial.unclear is not None:

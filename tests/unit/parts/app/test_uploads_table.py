@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,6 +15,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.deploy.staging.environment import build_staging_environment, refuse_production_values
 from flightmode.parts.app.hooks import credentials, report
 from flightmode.parts.app.machines.provision.environment import build_app_environment, render_environment_file
+from flightmode.parts.app.uploads.access import build_upload_variables
 from flightmode.pki import read_secret, write_private
 from flightmode.provision.checks.newer_settings import list_unknown_settings
 from tests.unit.commands import flightmode
@@ -51,7 +53,7 @@ def load(home: Path) -> Config:
         (f'{APP}{TABLE}[app.staging]\ndomain = "staging.example.org"', "needs a bucket of its own"),
         (f'{APP}{TABLE}[backup]\nkind = "s3"\nbucket = "files"\nendpoint = "b.example.org"', "of the backups"),
         (f'{APP}{TABLE}[status_page]\nbucket = "files"\nendpoint = "s3.example.org"', "of the status page"),
-        (f'{APP}{TABLE}[app.environment]\nAWS_DEFAULT_REGION = "x"', "sets AWS_DEFAULT_REGION itself"),
+        (f'{APP}{TABLE}[app.environment]\nAWS_S3_REGION_NAME = "x"', "sets AWS_S3_REGION_NAME itself"),
     ],
 )
 def test_a_mistake_is_named(text: str, problem: str) -> None:
@@ -70,14 +72,28 @@ def test_each_site_gets_only_its_own_bucket_and_key(home: Path) -> None:
     staging = build_staging_environment(load(home), home, "postgresql://copy")
     for variables, bucket, names in ((production, "uploads", KEY_FILES), (staging, "trials", STAGING_KEY_FILES)):
         key = [read_secret(home / "secrets", name) for name in names]
-        assert [variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]] == key
+        assert [variables["AWS_S3_ACCESS_KEY_ID"], variables["AWS_S3_SECRET_ACCESS_KEY"]] == key
         assert variables["AWS_STORAGE_BUCKET_NAME"] == bucket
-        assert variables["AWS_ENDPOINT_URL_S3"] == "https://s3.example.org"
+        assert variables["AWS_S3_ENDPOINT_URL"] == "https://s3.example.org"
+
+
+@pytest.mark.parametrize(("uri_style", "addressing_style"), [("path", "path"), ("host", "virtual")])
+def test_the_address_has_boto3_s_words(home: Path, uri_style: str, addressing_style: str) -> None:
+    config = parse_config(f'{TEXT}\n{APP}{TABLE}uri_style = "{uri_style}"\nregion = "fsn1"\n')
+    variables = build_upload_variables(config, home)
+    assert (variables["AWS_S3_ADDRESSING_STYLE"], variables["AWS_S3_REGION_NAME"]) == (addressing_style, "fsn1")
+
+
+def test_the_key_and_the_region_of_another_aws_service_stay(home: Path) -> None:
+    mail = {"AWS_ACCESS_KEY_ID": "mail", "AWS_SECRET_ACCESS_KEY": "word", "AWS_DEFAULT_REGION": "eu-west-1"}
+    assert mail.keys().isdisjoint(build_app_environment(load(home), home))
+    write_private(home.parent / "app.env", "".join(f"{name}={value}\n" for name, value in mail.items()))
+    assert mail.items() <= build_app_environment(load(home), home).items()
 
 
 def test_a_secrets_file_cannot_replace_the_checked_key(home: Path) -> None:
     for name in ("app.env", "staging.env"):
-        write_private(home.parent / name, "AWS_ACCESS_KEY_ID=other\n")
+        write_private(home.parent / name, "AWS_S3_ACCESS_KEY_ID=other\n")
     with pytest.raises(AppSecretsWrong, match="which Flightmode sets itself"):
         build_app_environment(load(home), home)
     with pytest.raises(AppSecretsWrong, match="which Flightmode sets itself"):
@@ -95,16 +111,19 @@ def test_the_staging_site_gets_production_s_key_under_no_name(home: Path) -> Non
         build_staging_environment(load(home), home, "postgresql://copy")
 
 
-def test_the_application_never_gets_the_key_of_the_backups(home: Path) -> None:
-    key = read_secret(home / "secrets", "backup-key")
+@pytest.mark.parametrize("name", ["backup-key", "backup-second-key", "status-key"])
+def test_the_application_never_gets_a_key_of_flightmode(home: Path, name: str) -> None:
+    key = "a-borrowed-key"
+    write_private(home / "secrets" / name, key)
     write_private(home / "secrets" / KEY_FILES[1], key)
-    with pytest.raises(FileMissing, match="the same key as backup-key") as refusal:
+    with pytest.raises(FileMissing, match=f"the same key as {name}") as refusal:
         build_app_environment(load(home), home)
     assert key not in refusal.value.message
 
 
 def test_preflight_without_the_key_says_unknown(home: Path) -> None:
     (home / "secrets" / KEY_FILES[0]).unlink()
+    (home / "secrets" / STAGING_KEY_FILES[1]).unlink()
     (line,) = report.HOOKS.check_from_here(load(home), home)
     assert (line.go, "unknown" in line.evidence, line.remedy.startswith("install -m 600")) == (False, True, True)
 
@@ -128,6 +147,7 @@ def test_regain_saves_the_key_in_its_own_files(home: Path) -> None:
     [
         (alarm("it reaches the backups", "x"), (), True),
         (alarm("it reaches the backups", "x"), ("--despite-findings",), False),
+        (alarm("it can't write", "x"), ("--from-backup", "--take-web-traffic", "--run-jobs"), False),
         (doubt("it is unknown", "x"), (), False),
     ],
 )
@@ -150,3 +170,12 @@ def test_only_a_definite_fault_stops_provision(
     ran = flightmode(capsys, "provision", "--config", home / "flightmode.toml", *options)
     assert (ran.status, runs) == ((UploadsBucketUnfit.exit_status, []) if stops else (0, ["provision"]))
     assert finding.what in ran.out + ran.err
+
+
+def test_an_exercise_does_not_get_production_s_bucket(
+    home: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(provision, "check_bucket", lambda *_: [])
+    monkeypatch.setattr(provision, "bring", AsyncMock(return_value=False))
+    ran = flightmode(capsys, "provision", "--from-backup", "--config", home / "flightmode.toml")
+    assert (ran.status, "remove [uploads]" in " ".join(ran.err.split())) == (64, True)

@@ -5,6 +5,7 @@ installed settings too.  As in a deploy, `has_new_fault` decides which findings 
 deploy, none does if the installed settings can't be checked, because the new ones may be their repair.
 """
 
+import asyncio
 import base64
 import re
 from collections.abc import Collection, Mapping, Sequence
@@ -16,12 +17,14 @@ from flightmode.config.derived.derive_entry_site import candidate_app_machines
 from flightmode.errors import ReleaseMisconfigured
 from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
 from flightmode.model.app.image_release import ImageRelease
+from flightmode.model.app.uploads import VARIABLES
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.provision.settings_scripts import BEFORE, INSTALLED
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines, connect_machines
 from flightmode.parts.app.machines.links import connect_by_ssh, run_on_each
+from flightmode.parts.app.machines.provision.environment import parse_environment_file
 from flightmode.parts.app.machines.provision.units import parse_unit_command
 from flightmode.parts.app.release.check.check_release import (
     build_probe_request,
@@ -34,6 +37,7 @@ from flightmode.parts.app.release.check.probe.facts import ReleaseFacts, Release
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, has_new_fault, list_definite_faults
 from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe, run_probe
+from flightmode.parts.app.uploads.findings import check_bucket, require_fit_bucket
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.shell_template import sh
 
@@ -76,7 +80,8 @@ async def check_new_settings(
 ) -> None:
     """Raise ReleaseMisconfigured if these hosts' settings would give the running release a new definite finding.
 
-    Like the restart that follows, it also raises DeployBusy and DeployUnfinished.
+    Like the restart that follows, it also raises DeployBusy and DeployUnfinished.  For a new bucket or key of
+    [uploads], it raises UploadsBucketUnfit.
     """
     if not hosts:
         return
@@ -89,6 +94,8 @@ async def check_new_settings(
         changed = {name: old for name, old in installed.items() if old and _is_edited(old, wanted[name])}
         if not changed:
             return
+        if any(_read_upload_values(old) != _read_upload_values(wanted[name]) for name, old in changed.items()):
+            await _check_new_bucket(cluster_dir, report)
         async with machines.hold_lock():
             serving = [name for name in sorted(changed) if machines.seen[name].current]
             if not serving:
@@ -104,6 +111,19 @@ async def check_new_settings(
             "To apply the settings as they are, run: "
             f"{sh(t'flightmode provision --despite-findings --config {cluster_dir.path.absolute()}')}"
         )
+
+
+def _read_upload_values(settings: _AppSettings) -> list[str | None]:
+    variables = parse_environment_file(settings.environment)
+    return [variables.get(name) for name in VARIABLES]
+
+
+async def _check_new_bucket(cluster_dir: ClusterDir, report: Report) -> None:
+    """Not only `provision` installs a new key: so do `config apply` and the commands that change a password."""
+    findings = await asyncio.to_thread(check_bucket, cluster_dir.config, cluster_dir.home)
+    command = sh(t"flightmode provision --despite-findings --config {cluster_dir.path.absolute()}")
+    ending = f"The application keeps its previous settings. To apply the new ones anyway, run: {command}"
+    require_fit_bucket(findings, report, may_stop=True, ending=ending)
 
 
 async def _read_settings(machines: DeployMachines, name: str) -> _AppSettings | None:

@@ -10,7 +10,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.config import parse_config
-from flightmode.errors import ReleaseMisconfigured
+from flightmode.errors import ReleaseMisconfigured, UploadsBucketUnfit
+from flightmode.health.finding import alarm
 from flightmode.model.cluster.signing_keys import ORDER_KEY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import News
@@ -226,3 +227,15 @@ def test_both_commands_pass_the_flag_on(
     for verb in (("provision",), ("config", "apply")):
         assert flightmode(capsys, *verb, "--config", toml, *flags).status == 65
     assert [call.kwargs["despite_findings"] for call in work.call_args_list] == [bool(flags)] * 2
+
+
+@pytest.mark.slow
+async def test_only_a_new_key_for_uploads_is_checked(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    findings = [alarm("it reaches the backups", "")]
+    monkeypatch.setattr("flightmode.parts.app.deploy.provision.check_settings.check_bucket", lambda *_: findings)
+    key = {"AWS_S3_SECRET_ACCESS_KEY": "old"}
+    machine.install(Settings(key))
+    with pytest.raises(UploadsBucketUnfit, match="it reaches the backups"):
+        await machine.provision(Settings({"AWS_S3_SECRET_ACCESS_KEY": "new"}))
+    with pytest.raises(RestartedError):
+        await machine.provision(Settings(key | {"COLOR": "blue"}))

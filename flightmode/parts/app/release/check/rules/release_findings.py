@@ -339,7 +339,7 @@ def _judge_folders(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
 
 
 def _may_be_scratch_space(folder: FolderFact, facts: ReleaseFacts) -> bool:
-    """Whether the application may only process a file there, and keep none.  Django's storages are for keeping."""
+    """Whether the folder looks temporary.  A folder of a Django storage never is, because a row names each file."""
     is_temporary = _TEMPORARY.search(folder.setting) or folder.path.startswith(("/tmp", "/var/tmp"))
     return folder.is_writable and facts.framework != "django" and bool(is_temporary)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import PurePosixPath
 from typing import Final
 
-from flightmode.model.app.uploads import BUCKET_VARIABLE, KEY_FILES
+from flightmode.model.app.uploads import BUCKET_VARIABLE, KEY_FILES, KEY_VARIABLES
 from flightmode.parts.app.release.check.probe.facts import FolderFact, KeyFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.variable_names import SIGNING_KEY, find_address_part
 from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
@@ -21,10 +21,19 @@ PACKAGE_OF_MODULE: Final = {
 }
 ENABLE_CACHE: Final = "[cache] memory_mb = 256"
 USE_BUCKET: Final = "Keep uploads in a bucket, which outlives a machine: docs/how-to/uploads.md."
-_BUCKET_VARIABLES: Final = {
+_ADDRESS_OPTIONS: Final = {"endpoint_url": "AWS_S3_ENDPOINT_URL", "region_name": "AWS_S3_REGION_NAME"}
+_BOTO3_OPTIONS: Final = {
+    **_ADDRESS_OPTIONS,
+    "aws_access_key_id": KEY_VARIABLES[0],
+    "aws_secret_access_key": KEY_VARIABLES[1],
+}
+_DJANGO_OPTIONS: Final = {
     "bucket_name": BUCKET_VARIABLE,
-    "endpoint_url": "AWS_S3_ENDPOINT_URL",
+    **_ADDRESS_OPTIONS,
     "addressing_style": "AWS_S3_ADDRESSING_STYLE",
+    # Without these two, django-storages prefers the setting AWS_ACCESS_KEY_ID, which may be the key for mail.
+    "access_key": KEY_VARIABLES[0],
+    "secret_key": KEY_VARIABLES[1],
 }
 _ADD_BUCKET: Final = (
     '[uploads] bucket = "<its name>"',
@@ -199,9 +208,10 @@ def suggest_bucket(folder: FolderFact, facts: ReleaseFacts, setup: ReleaseSetup)
     lines = [USE_BUCKET, *(() if setup.has_bucket else _ADD_BUCKET)]
     lines += [_MOVE_FILES] if folder.is_writable and setup.replaces_release else []
     if facts.framework != "django":
-        upload = f'boto3.client("s3").upload_fileobj(file, os.environ["{BUCKET_VARIABLE}"], name)'
+        arguments = ", ".join(f'{option}=os.environ["{name}"]' for option, name in _BOTO3_OPTIONS.items())
+        upload = f'boto3.client("s3", {arguments}).upload_fileobj(file, os.environ["{BUCKET_VARIABLE}"], name)'
         return (*lines, format_packages(facts, "boto3"), f"in the code: store each file with {upload}")
-    options = "".join(f'"{option}": os.environ["{name}"], ' for option, name in _BUCKET_VARIABLES.items())
+    options = "".join(f'"{option}": os.environ["{name}"], ' for option, name in _DJANGO_OPTIONS.items())
     options += '"signature_version": "s3v4", "file_overwrite": False'
     storage = f'{{"BACKEND": "storages.backends.s3.S3Storage", "OPTIONS": {{{options}}}}}'
     static = '{"BACKEND": "django.contrib.staticfiles.storage.StaticFilesStorage"}'
