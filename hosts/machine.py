@@ -24,6 +24,10 @@ _DISK_MB = 40 << 10
 """As on a small VPS.  The image is a sparse file."""
 _NO_REGISTRIES = "255.255.255.255 data.iana.org\n"
 """A steward would ask the default of `alerts.domain_registries`.  The kernel refuses TCP to this address."""
+_LOOP_DEVICES = "c /dev/loop-control 0600 - - - 10:237\n" + "".join(
+    f"b /dev/loop{number} 0600 - - - 7:{number}\n" for number in range(64)
+)
+"""A real server has these, and the containers' writable layers need one."""
 
 
 @dataclass(frozen=True)
@@ -84,6 +88,8 @@ class Machine:
         for path, text in ageless.render_host_files().items():
             (self.root / path).parent.mkdir(parents=True, exist_ok=True)
             (self.root / path).write_text(text)
+        (self.root / "etc/tmpfiles.d").mkdir(exist_ok=True)
+        (self.root / "etc/tmpfiles.d/loop-devices.conf").write_text(_LOOP_DEVICES)
         key = self.root / "etc/ssh/ssh_host_ed25519_key"
         if not key.exists():
             run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", self.name, "-f", str(key))
@@ -101,12 +107,16 @@ class Machine:
     def boot(self) -> None:
         """Power on; returns at once."""
         log = (self.home / "console.log").open("ab")
+        # Podman can't keep images on an overlay.
+        containers = self.written.with_name("containers")
+        containers.mkdir(exist_ok=True)
         argv = [
             *self.into,
             *("systemd-nspawn", "--quiet", f"--directory={self.root}", f"--machine={self.name}"),
             f"--network-namespace-path=/run/netns/{self.namespace}",
             *("--keep-unit", "--register=no", "--boot", "--resolv-conf=copy-host"),
             *("--link-journal=no", "--console=pipe", "--capability=CAP_NET_ADMIN,CAP_SYS_NICE"),
+            f"--bind={containers}:/var/lib/containers",
             "--system-call-filter=landlock_create_ruleset landlock_add_rule landlock_restrict_self",
         ]
         if (self.root / NEEDS_CGROUP_2).exists():

@@ -108,7 +108,6 @@ missing_faketime() { compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/n
 
 missing_images() {
     command -v skopeo >/dev/null || echo skopeo
-    command -v umoci >/dev/null || echo umoci
     command -v podman >/dev/null || echo podman
     command -v runc >/dev/null || echo runc
     command -v docker-registry >/dev/null || echo docker-registry

@@ -24,7 +24,7 @@ from tests.hosts.machines import Founder, Ran, founder, missing
 from tests.hosts.release_lab import APPS, DOMAIN, PATIENCE_S, ReleaseLab
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.image_tools import Registry, isolate_podman, run_registry
-from tests.images import BUSYBOX, Entry, Files, SampleImage, list_busybox_files, symlink
+from tests.images import BUSYBOX, Entry, Files, SampleImage, list_busybox_files
 from tests.integration.object_storage import ObjectStorage
 from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
@@ -41,6 +41,7 @@ SETTINGS = {
     "databases": {"app": {}},
     "app": {
         "command": "sh serve.sh",
+        "build": "cp about built.txt; cp about static/built.css",
         "migrate": "sh note.sh migration",
         "static": {"/static/": "static"},
         "workers": {"mail": "sh note.sh mail stay", "beat": "sh note.sh beat stay"},
@@ -49,13 +50,25 @@ SETTINGS = {
     },
     "jobs": {"tick": {"schedule": "* * * * *", "command": "sh note.sh job"}},
 }
-NOTE = 'set -e; cat about >> "$HOME/$1.log"; echo >> "$HOME/$1.log"; [ -z "$2" ] || exec sleep 100000'
+NOTE = f"""set -e; umask 0; log={HOME}/$1.log; [ -w {HOME} ] || log={STAGING.home}/$1.log
+cat about >> $log; echo >> $log; [ -z "$2" ] || exec sleep 100000"""
+START_SCRIPT = f"""set -e
+[ ! -e /srv/state ]
+mkdir /srv/state
+chown shop:shop /srv/state
+trap 'echo "$(cat about)" >> {HOME}/stopsignal.log; exit' USR1
+su shop -c 'id -u > /srv/state/about; exec httpd -f -p 9090 -h /srv/state' &
+su shop -c 'exec httpd -f -p $PORT' &
+wait
+"""
+"""As in many public images, it writes files, calls chown, and starts children as the image's own user."""
 BASE = {
     **list_busybox_files(),
     "opt/large": os.urandom(40 * 2**20),
     "bin/su": Entry(BUSYBOX.read_bytes(), mode=0o4755),
     "disk": Entry(kind=tarfile.BLKTYPE),
-    "etc": symlink("/etc"),
+    "etc/passwd": "root:x:0:0::/root:/bin/sh\nshop:x:1234:1234::/home/shop:/bin/sh\n",
+    "etc/group": "root:x:0:\nshop:x:1234:\n",
 }
 
 
@@ -134,6 +147,9 @@ def an_image_follows_the_source_release(lab: ImageLab) -> None:
     assert "the image has no Python" in ran.out
     assert lab.list_served() == {"one"}
     assert lab.site.visit("web", "/static/one.css", 1).release == "one"
+    assert (
+        lab.me.hosts.machines["web"].root / PRODUCTION.root[1:] / "static/tree/static/built.css"
+    ).read_text() == "one"
     assert lab.site.list_failures(began_s) == []
     for name in ("migration", "mail", "beat", "job"):
         until_blocking(lambda name=name: "one" in lab.read_notes(name), f"{name} has run in the image", PATIENCE_S)
@@ -142,15 +158,16 @@ def an_image_follows_the_source_release(lab: ImageLab) -> None:
 
 def the_image_keeps_the_sandbox(lab: ImageLab) -> None:
     assert lab.run("cat about; exit 7").status == 7
+    assert lab.run("echo $(id -u) $HOME").out.split()[-2:] == ["1234", "/home/shop"]
     refused = (
         "touch /srv/shop/x",
-        "test -u /bin/su",
+        "su root -c true",
         "test -b /disk",
         "unshare -U true",
-        "ls /proc/1",
+        "grep systemd /proc/1/comm",
         "ls /opt/flightmode",
     )
-    ran = lab.run("".join(f"if {attempt}; then echo GOT {attempt}; fi; " for attempt in refused) + "touch /tmp/x ~/x")
+    ran = lab.run("".join(f"if {attempt}; then echo GOT {attempt}; fi; " for attempt in refused) + f"touch {HOME}/x")
     assert (ran.status, "GOT" in ran.out) == (0, False)
     assert lab.run("nc 127.0.0.1 6432 -e true").status == 0
     assert lab.run("nc 127.0.0.1 9090 -e true").status == 0
@@ -164,16 +181,35 @@ def only_the_changed_layer_travels(lab: ImageLab) -> None:
     ran = lab.deploy(make_image("two", more={"prepare.sh": 'exec "$@"'}, Entrypoint=["sh", "/prepare.sh"]))
     assert "uploading 1 of 2 layers, with 0.0 MB" in ran.out
     assert lab.list_served() == {"two"}
-    print(lab.me.hosts.ssh("web", f"du -sm {PRODUCTION.releases_dir} {PRODUCTION.chunks_dir}"))
+    print(lab.me.hosts.ssh("web", f"du -sm {PRODUCTION.image_store_dir} {PRODUCTION.chunks_dir}"))
+
+
+def a_start_script_runs_as_written(lab: ImageLab) -> None:
+    assert lab.deploy(make_image("script", START_SCRIPT, User="", StopSignal="SIGUSR1")).status == 0
+    assert lab.list_served() == {"script"}
+    assert lab.run("wget -qO- 127.0.0.1:9090/about").out.split()[-1] == "1234"
+    hosts = lab.me.hosts
+    servers = hosts.ssh("web", "ps -C httpd -o uid:10=,unit:40=").splitlines()
+    assert {tuple(line.split()) for line in servers} == {
+        (str(PRODUCTION.container_id_base + 1234), PRODUCTION.web_unit)
+    }
+    with pytest.raises((TimeoutError, ConnectionRefusedError)):
+        socket.create_connection((hosts.machines["web"].address, 9090), timeout=2).close()
+    # The script fails if it finds the files of its last start.
+    hosts.ssh("web", f"systemctl restart {PRODUCTION.web_unit}")
+    assert "script" in lab.read_notes("stopsignal")
+    until_blocking(lambda: "httpd" in hosts.ssh("web", "ps -e -o comm="), "the script has started again", PATIENCE_S)
+    ran = lab.run("fallocate -l 5000000000 /large")
+    assert (ran.status != 0, "No space left" in ran.out) == (True, True)
+    lab.me.does("rollback")
 
 
 def unfit_images_reach_no_customer(lab: ImageLab) -> None:
     began_s = time.monotonic()
     ran = lab.deploy(make_image("forgetful", Volumes={"/data": {}}))
     assert (ran.status, "VOLUME '/data'" in ran.out) == (ReleaseMisconfigured.exit_status, True)
-    for serve, advice in (("set -e; touch /srv/shop/x", "is read-only here"), ("httpd -f -p 81", "without root")):
-        ran = lab.deploy(make_image("unfit", serve, Volumes={"/data": {}}), options=("--despite-findings",))
-        assert (ran.status != 0, advice in ran.out, "VOLUME '/data'" in ran.out) == (True, True, True)
+    ran = lab.deploy(make_image("unfit", "httpd -f -p 81"))
+    assert (ran.status != 0, "Permission denied" in ran.out) == (True, True)
     swallows_workers = {"prepare.sh": 'case $RUNTIME_DIRECTORY in *worker*) exec sleep 1000 ;; esac; exec "$@"'}
     ran = lab.deploy(make_image("unfit", more=swallows_workers, Entrypoint=["sh", "/prepare.sh"]))
     assert (ran.status != 0, "ENTRYPOINT has not started" in ran.out) == (True, True)
@@ -202,7 +238,7 @@ def nothing_needs_the_registry_again(lab: ImageLab) -> None:
     erase = f"cd {PRODUCTION.root} && rm -r current built images chunks archives releases/*"
     lab.me.hosts.ssh("web", f"systemctl stop {PRODUCTION.web_unit}; {erase}")
     releases = lab.me.hosts.machines["web"].root / PRODUCTION.releases_dir[1:]
-    until_blocking(lambda: [*releases.glob("*/rootfs/srv/shop/about")], "the emptied machine has the image", PATIENCE_S)
+    until_blocking(lambda: [*releases.glob("*/shell")], "the emptied machine has the image", PATIENCE_S)
     until_blocking(lambda: lab.site.read_record().order is None, "the catch-up has ended", PATIENCE_S)
     assert lab.site.read_record().outcomes[-1].result.restarted == ("web",)
     lab.me.does("rollback")
@@ -238,6 +274,7 @@ def test_images_run_beside_source_releases() -> None:
             the_image_keeps_the_sandbox(lab)
             only_the_changed_layer_travels(lab)
             unfit_images_reach_no_customer(lab)
+        a_start_script_runs_as_written(lab)
         staging_runs_an_image(lab)
         nothing_needs_the_registry_again(lab)
         a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab)

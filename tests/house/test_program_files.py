@@ -36,7 +36,7 @@ def list_long_programs(source: str) -> Iterator[str]:
 
 def test_no_long_program_is_in_a_string(sources: dict[Path, str]) -> None:
     # A machine gets this module as one file.
-    alone = PRODUCT / "parts/app/machines/enter_image.py"
+    alone = PRODUCT / "parts/app/machines/run_image.py"
     others = {path: source for path, source in sources.items() if path != alone}
     found = [f"{path}: {line}" for path, source in others.items() for line in list_long_programs(source)]
     assert found == [], "move each into a file, as CONTRIBUTING.md describes"

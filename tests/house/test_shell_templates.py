@@ -122,7 +122,7 @@ def list_quoting_in_f_strings(source: str) -> Iterator[int]:
 
 def runs_on_older_python(path: Path) -> bool:
     """Whether it is in one of ruff's per-file targets that use shlex.  Those can't have template strings."""
-    return path.is_relative_to(PRODUCT / "parts/app/release/check/probe") or path.name == "enter_image.py"
+    return path.is_relative_to(PRODUCT / "parts/app/release/check/probe") or path.name == "run_image.py"
 
 
 def test_no_f_string_quotes_for_the_shell(sources: dict[Path, str]) -> None:

@@ -65,7 +65,7 @@ NOT_READ = {
     "demo/lab/cgroup.py": "one line, which needs a cgroup and never reaches a host",
     "health/node_checks.py": "a message",
     "operations/monitoring/grafana.py": "PromQL",
-    "parts/app/machines/enter_image.py": "regular expressions",
+    "parts/app/machines/run_image.py": "regular expressions",
     "parts/exports/dump_rewriter.py": "SQL",
     "parts/history/rules/status_page_assets.py": "JavaScript",
     "parts/imports/postgres/role_checks.py": "a message",

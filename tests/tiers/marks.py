@@ -23,7 +23,7 @@ _NOT_IN_CORE = frozenset(
     {"chromium", "debootstrap", "go", "java", "node", "pgbouncer", "php", "ruby"}
     | {"bsd-csh", "elvish", "fish", "tcsh", "xonsh", "zsh"}
     | {"sshd", "strace", "systemd-nspawn"}
-    | {"busybox", "docker-registry", "podman", "skopeo", "umoci", "zstd"}
+    | {"busybox", "docker-registry", "podman", "skopeo", "zstd"}
 )
 """`./dev test` does not install these programs."""
 _OF_SINGLE_SERVERS = frozenset({"machine", "bench", "leader", "pair", "scene", "shop", "steward", "storages"})

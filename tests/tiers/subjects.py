@@ -36,7 +36,7 @@ SUBJECTS: Mapping[str, str] = {
     "first-day": "first_day",
     "health": "login_probe prometheus_rules readiness refused_logins",
     "history": "incident* record kept_logs",
-    "images": "image* enter_image",
+    "images": "image*",
     "imports": "exports/ import* generated_schemas large_values schema_comparison",
     "jobs": "jobs job_claims",
     "kernel": "real_kernel",

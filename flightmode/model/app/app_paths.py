@@ -43,6 +43,13 @@ class AppInstance:
     """Each name begins with it."""
     directory: str
     slice: str
+    container_id_base: int
+    """On the machine, a container's user N is this plus N.  Only its root is `user`.  systemd uses none of them."""
+
+    @property
+    def container_ids(self) -> str:
+        """The range of those IDs, as nft writes it."""
+        return f"{self.container_id_base + 1}-{self.container_id_base + 65535}"
 
     @property
     def user(self) -> str:
@@ -87,6 +94,21 @@ class AppInstance:
     def chunks_dir(self) -> str:
         """The images' layers, for later images and for a machine that is added later."""
         return f"{self.root}/chunks"
+
+    @property
+    def image_store_dir(self) -> str:
+        """Podman's store.  Only the units that load an image may write it."""
+        return f"/var/lib/containers/{self.user}"
+
+    @property
+    def containers_dir(self) -> str:
+        """Has the mounts that containers need: their user namespace, and the file system of their writable layers."""
+        return f"{self.root}/containers"
+
+    @property
+    def containers_unit(self) -> str:
+        """Makes those mounts."""
+        return f"containers-{self.user}.service"
 
     @property
     def built_markers_dir(self) -> str:
@@ -136,8 +158,8 @@ class AppInstance:
         return f"{self.directory}/run"
 
     @property
-    def enter_image_program(self) -> str:
-        return f"{self.directory}/enter-image"
+    def run_image_program(self) -> str:
+        return f"{self.directory}/run-image"
 
     @property
     def deploy_dir(self) -> str:
@@ -178,7 +200,9 @@ class AppInstance:
         return f"{self.prefix}-{part}.service"
 
 
-PRODUCTION: Final = AppInstance("flightmode", DIRECTORY, "system-flightmode_app.slice")
-STAGING: Final = AppInstance("flightmode-staging", "/etc/flightmode/staging-app", "system-flightmode_staging.slice")
+PRODUCTION: Final = AppInstance("flightmode", DIRECTORY, "system-flightmode_app.slice", 1_900_000_000)
+STAGING: Final = AppInstance(
+    "flightmode-staging", "/etc/flightmode/staging-app", "system-flightmode_staging.slice", 1_900_100_000
+)
 BOOT_HOLD: Final = PRODUCTION.boot_hold_file
 """While it exists, no worker and no job starts.  It is empty until the machine is known to be behind."""

@@ -57,3 +57,4 @@ class ImageRelease:
     ports: tuple[int, ...] = ()
     """The exposed TCP ports."""
     volumes: tuple[str, ...] = ()
+    stop_signal: str = ""

@@ -10,7 +10,7 @@ From a commit to a running process
   3. The step `Switch` (`deploy/steps.py`) points the link `current` to that directory, and restarts the units.
   4. systemd starts the process.  A unit's `ExecStart` is `/etc/flightmode/app/run /opt/flightmode-app/current COMMAND`,
      and that script is `provision/run_in_release.sh`.  It enters the release, puts its `.venv/bin` on the PATH, and
-     executes the command from flightmode.toml with bash.  If the release is an image, `enter_image.py` executes it.
+     executes the command from flightmode.toml with bash.  If the release is an image, `run_image.py` has podman run it.
   5. `Switch` ends with `health_check.py`, which waits until the page answers and the units stay up.
 
 How a step reaches a machine
@@ -27,6 +27,7 @@ How a step reaches a machine
 The stored state (`model/app/app_paths.py` has all names; the staging site has a second set)
   /opt/flightmode-app/
     archives/, releases/    each release as it arrived, and as it was built
+    containers/             for images: the user namespace, and the file system of the writable layers
     built/                  a marker for each release whose build is complete
     current, previous       links to the running release, and to the one before the last switch
     passed, migrated        the release that passed the health check, and the last successful migration
@@ -51,5 +52,5 @@ Reading order
   record_copies.py    which copy of the record counts.  `trusted_digests.py` is the owner's memory of archives
   provision/          the units, the environment and the firewall
   runner/             the path from a conductor to a machine
-  enter_image.py      runs a command in an image.  `image_access.py` prepares a machine for that
+  run_image.py        runs a command in an image, with podman.  `image_access.py` prepares a machine for that
 """

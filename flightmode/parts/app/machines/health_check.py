@@ -43,7 +43,7 @@ _LEASE_WITHIN_S = 130.0
 _SETTLED_LEASES = ("lease: here", "lease: elsewhere", "lease: unknown")
 """The statuses of a singleton that pass.  `unknown` means that it can't ask for the lease, whatever its release."""
 _ENTRYPOINT_WATCHER = "entrypoint-wait"
-"""A unit has a process of this name until its image's ENTRYPOINT has started the command (`enter_image.py`)."""
+"""A unit has a process of this name until its image's ENTRYPOINT has started the command (`run_image.py`)."""
 _TCP_LISTEN = "0A"
 _LOOPBACK_LISTENERS = ("00000000", "0100007F", "0" * 32, "0000000000000000FFFF00000100007F")
 """The addresses in /proc/net/tcp and tcp6 that get a connection to 127.0.0.1."""

@@ -1,7 +1,7 @@
 """Renders what a machine needs to run an image.  Pure.
 
-That is the program that enters the image, a drop-in that lets the units create namespaces, and a firewall rule.
-A machine has the drop-in and the rule only while it runs an image.
+That is the program that runs podman, the unit that prepares its mounts, a drop-in that lets the application's units
+use them, and a firewall rule.  A machine has the drop-in and the rule only while it runs an image.
 """
 
 import inspect
@@ -9,13 +9,12 @@ from typing import Final
 
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
-from flightmode.parts.app.machines import enter_image
+from flightmode.parts.app.machines import run_image
+from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import SYSTEM_PYTHON
+from flightmode.shell_template import sh
 
-ENTER_PROGRAM: Final = f"#!{SYSTEM_PYTHON} -IS\n{inspect.getsource(enter_image)}"
-ALLOW_NAMESPACES: Final = "RestrictNamespaces=user mnt"
-"""The only way in which an image's sandbox differs.  `enter_image.py` explains why the image's code can't use it."""
 FIREWALL_TABLE: Final = "inet flightmode_app"
 FIREWALL_RULES: Final = f"{PRODUCTION.directory}/firewall.nft"
 WEB_PORT_FILE: Final = f"{PRODUCTION.directory}/web-port.nft"
@@ -23,8 +22,42 @@ WEB_PORT_FILE: Final = f"{PRODUCTION.directory}/web-port.nft"
 IMAGE_RULES: Final = f"{PRODUCTION.directory}/image.nft"
 
 
+def render_run_image_program(at: AppInstance) -> str:
+    """Render `run_image.py`, with a first line that enters the containers' user namespace and a new mount namespace."""
+    enter = f"/usr/bin/nsenter --preserve-credentials --user={at.containers_dir}/userns /usr/bin/unshare --mount"
+    return f"#!/usr/bin/env -S {enter} {SYSTEM_PYTHON} -IS\n{inspect.getsource(run_image)}"
+
+
+def list_container_properties(at: AppInstance) -> list[str]:
+    """Return the only [Service] lines in which an image's sandbox differs.  They are podman's, and not the image's."""
+    paths = f"-{at.containers_dir}/layers -{at.containers_dir}/hidden/proc"
+    return ["RestrictNamespaces=user mnt pid ipc", f"ReadWritePaths={paths}"]
+
+
+def start_containers_unit(at: AppInstance) -> str:
+    """Return the commands that install and run `prepare_containers.sh`, if the firewall knows the containers' users."""
+    too_old = "the firewall of this machine does not cover containers: run `flightmode upgrade`"
+    script_file = f"{at.directory}/prepare-containers"
+    script = render_program(__file__, "prepare_containers.sh", at=at, first_id=at.container_id_base + 1)
+    unit = f"""[Unit]
+Description=Flightmode: prepares the containers of {at.user}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh {script_file}"""
+    return sh(t"""nft list ruleset | grep -qF {at.container_ids} || {{ echo {too_old}; exit 1; }}
+if ! systemctl is-active --quiet {at.containers_unit}; then
+{render_durable_write(sh(t"printf '%s\\n' {script}"), script_file):raw}
+{render_durable_write(sh(t"printf '%s\\n' {unit}"), f"{UNITS}/{at.containers_unit}"):raw}
+systemctl daemon-reload
+systemctl start {at.containers_unit} || {{ journalctl -q -o cat -n 10 -u {at.containers_unit}; exit 1; }}
+fi
+install -d -m 700 -o {at.user} -g {at.user} {at.image_store_dir}""")
+
+
 def list_drop_ins(at: AppInstance) -> list[str]:
-    """Return the files that give `ALLOW_NAMESPACES` to the web server, the workers and the jobs."""
+    """Return the files that give `list_container_properties` to the web server, the workers and the jobs."""
     parts = ("app", "worker-", "job@") if at == PRODUCTION else ("app", "worker-")
     return [f"{UNITS}/{at.unit_name(part)}.d/image.conf" for part in parts]
 
@@ -36,9 +69,11 @@ def prepare_for_image(at: AppInstance) -> str:
     with which the application would accept a connection.  It leaves out the web server's port, which the entry's
     firewall protects.  The staging site needs no rule, because its firewall closes the ports of any release.
     """
+    needs = [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
+    drop_in = ["[Unit]", *needs, "[Service]", *list_container_properties(at)]
+    content = sh(t"printf '%s\\n' {drop_in}")
     lines = []
     for path in list_drop_ins(at):
-        content = f"printf '[Service]\\n{ALLOW_NAMESPACES}\\n'"
         lines += [f'mkdir -p "$(dirname {path})"', render_durable_write(content, path)]
     lines += [render_flush_directories(UNITS), "systemctl daemon-reload"]
     if at == PRODUCTION:
@@ -59,5 +94,12 @@ def prepare_for_source(at: AppInstance) -> str:
 
 
 def render_removal(at: AppInstance) -> str:
-    """Return the command that removes the drop-ins, when the application or the staging site leaves a machine."""
-    return f"rm -f {' '.join(list_drop_ins(at))}\n"
+    """Return the commands that remove all this and the images, when the application or the staging site has stopped."""
+    return f"""rm -f {" ".join(list_drop_ins(at))}
+[ ! -e {UNITS}/{at.containers_unit} ] || systemctl stop {at.containers_unit}
+for each in userns layers hidden/proc; do
+    ! mountpoint -q {at.containers_dir}/$each || umount --lazy {at.containers_dir}/$each
+done
+for each in {at.images_dir}/*; do rm -f "{at.built_markers_dir}/${{each##*/}}"; done
+rm -rf --one-file-system {UNITS}/{at.containers_unit} {at.containers_dir} {at.image_store_dir}
+"""

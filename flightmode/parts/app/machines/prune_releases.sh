@@ -20,4 +20,7 @@ if [ -d @at.chunks_dir@ ]; then
         case $needed in *"${each##*/}"*) ;; *) rm -f "$each" ;; esac
     done
 fi
+## The next image's load removes the other images from podman's store.
+ls @at.images_dir@/* >/dev/null 2>&1 || rm -rf @at.image_store_dir@
+ls -d @at.releases_dir@/*/rootfs >/dev/null 2>&1 || rm -f @at.directory@/enter-image
 @prune_pythons:raw@

@@ -8,7 +8,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.app.app_paths import AppInstance
-from flightmode.parts.app.machines.image_access import ALLOW_NAMESPACES
+from flightmode.parts.app.machines.image_access import list_container_properties
 from flightmode.parts.app.machines.provision.temporary_files import render_disk_tmp
 from flightmode.parts.app.machines.provision.units import render_sandbox
 from flightmode.program_files import render_program
@@ -67,10 +67,14 @@ def run_in_sandbox(
 
 def join_with_release(instance: AppInstance, release: str, systemd_run: Sequence[str], own_command: str) -> str:
     """Complete a `systemd-run` command, so that it runs one of Flightmode's own commands in a release or an image."""
+    unit = instance.containers_unit
     is_image = t"[ -f {instance.images_dir}/{release} ]"
-    namespaces = t'"$({is_image} && echo {ALLOW_NAMESPACES:raw} || echo RestrictNamespaces=yes)"'
+    options = " ".join(
+        sh(t'--property="$({is_image} && echo {line} || echo RestrictNamespaces=yes)"')
+        for line in (*list_container_properties(instance), f"Wants={unit}", f"After={unit}")
+    )
     start = [instance.run_script, f"{instance.releases_dir}/{release}", own_command, "own"]
-    return sh(t"{list(systemd_run)} --property={namespaces} {start}")
+    return sh(t"{list(systemd_run)} {options:raw} {start}")
 
 
 def render_log_excerpt(log: str) -> str:

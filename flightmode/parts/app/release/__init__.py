@@ -44,5 +44,5 @@ Reading order
   static/              static files
   stored_archives.py   gets an archive back from the machines
   check_project.py     what `flightmode check` can tell from the commit alone
-  image/               packing and unpacking an OCI image
+  image/               packing an OCI image, and loading it into podman
 """

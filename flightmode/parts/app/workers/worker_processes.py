@@ -18,8 +18,8 @@ _UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9_-]+)\.service(?:/|$)", r
 _SHELLS: Final = frozenset(("sh", "ash", "dash", "bash"))
 _INITS: Final = frozenset(("tini", "tini-static", "dumb-init", "catatonit"))
 """The ENTRYPOINT of many images."""
-_IMAGE_HELPERS: Final = frozenset(("cat", "entrypoint-wait"))
-"""What `machines/enter_image.py` starts beside a worker."""
+_IMAGE_HELPERS: Final = frozenset(("run-image", "entrypoint-wait", "unshare", "podman", "conmon", "podman-init", "cat"))
+"""What `machines/run_image.py` starts around a worker."""
 _WRAPPERS: Final = frozenset((*_SHELLS, *_INITS, *_IMAGE_HELPERS, "uv", "tee", "sleep", "worker", "systemd-notify"))
 """Programs around a worker that do no work of their own.  The last three guard a lease."""
 _LIBRARIES: Final = {

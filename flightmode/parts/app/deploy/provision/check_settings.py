@@ -160,9 +160,6 @@ async def _find_new_faults(
     """Return the findings that stop the change, and warn of the others."""
     release = machines.seen[name].current
     image = await fetch_image(machines, name, release)
-    if image is not None and image.entrypoint:
-        machines.report(Caution("The new settings are not checked, because the image's ENTRYPOINT may change them."))
-        return []
     machines.report(f"{name}: checking {release} with the new settings")
     new_facts, findings = await _probe_settings(machines, name, image, new)
     stopping = []

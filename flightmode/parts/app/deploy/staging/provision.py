@@ -66,7 +66,7 @@ def add_staging_site(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         directories={
             **host.directories,
             **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases_dir), ROOT_OWNED),
-            STAGING.home: Ownership(0o700, f"{STAGING.user}:{STAGING.user}"),
+            STAGING.home: Ownership(0o770, f"{STAGING.user}:{STAGING.user}"),
         },
         files=(*host.files, *files),
         units=(*host.units, staging_site_isolation.FIREWALL_UNIT),

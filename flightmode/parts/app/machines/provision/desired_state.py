@@ -6,7 +6,7 @@ from pathlib import Path
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.model.app import app_paths
-from flightmode.parts.app.machines.image_access import ENTER_PROGRAM
+from flightmode.parts.app.machines.image_access import render_run_image_program
 from flightmode.parts.app.machines.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.machines.provision.temporary_files import build_cleanup_file
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit
@@ -44,14 +44,18 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
         directories={
             **host.directories,
             **dict.fromkeys((app_paths.DIRECTORY, app_paths.ROOT, app_paths.RELEASES), ROOT_OWNED),
-            app_paths.HOME: Ownership(0o700, f"{app_paths.USER}:{app_paths.USER}"),
+            app_paths.HOME: Ownership(0o770, f"{app_paths.USER}:{app_paths.USER}"),
         },
         files=(
             *host.files,
             slice_file,
             build_cleanup_file(app_paths.PRODUCTION),
             DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), ROOT_OWNED),
-            DesiredFile(app_paths.PRODUCTION.enter_image_program, ENTER_PROGRAM.encode(), ROOT_OWNED),
+            DesiredFile(
+                app_paths.PRODUCTION.run_image_program,
+                render_run_image_program(app_paths.PRODUCTION).encode(),
+                ROOT_OWNED,
+            ),
         ),
         app_files=(
             DesiredFile(

@@ -74,6 +74,7 @@ table {FIREWALL_TABLE} {{
   chain output {{
     type filter hook output priority filter; policy accept;
     meta skuid "{app_paths.USER}" jump application
+    meta skuid {app_paths.PRODUCTION.container_ids} jump application
   }}
 }}
 include "{WEB_PORT_FILE.replace(".nft", "*.nft")}"
@@ -86,7 +87,7 @@ def render_guard_script(ports: list[int]) -> str:
     log = 'echo "the application is killed, because it listens on a port of Flightmode"'
     kill = f"{log}; systemctl kill --signal=KILL {SLICE} || exit 1"
     load = f"/usr/sbin/nft list table {FIREWALL_TABLE} >/dev/null 2>&1 || {_LOAD}"
-    return render_port_watch(ports, app_paths.USER, kill, 5, load)
+    return render_port_watch(ports, app_paths.PRODUCTION, kill, 5, load)
 
 
 def _render_unit(ports: list[int]) -> str:

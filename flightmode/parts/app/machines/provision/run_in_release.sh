@@ -24,8 +24,16 @@ case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
 # Behind the link, a running process never imports the modules of a later release.
 cd -P -- "$1"
 if [ -f "../../images/${PWD##*/}" ]; then
-    export FLIGHTMODE_ENTER_IMAGE="${0%/*}/enter-image"
+    export FLIGHTMODE_ENTER_IMAGE="${0%/*}/run-image"
+    # Flightmode 0.3 has unpacked such a release, and has left the program that runs it.
+    [ ! -d rootfs ] || FLIGHTMODE_ENTER_IMAGE="${0%/*}/enter-image"
 else
+    ## A switch removes the drop-in for images just after it has changed the link, and may be interrupted in between.
+    if [ -e ../../containers/userns ] &&
+        /usr/bin/nsenter --preserve-credentials --user=../../containers/userns /bin/true 2>/dev/null; then
+        echo "flightmode: this release is no image, and does not start while its unit has an image's sandbox." >&2
+        exit 127
+    fi
     unset FLIGHTMODE_ENTER_IMAGE
     if [ "$2" = '@image_command:raw@' ]; then
         echo "flightmode: this release is no image, so it needs app.command. Keep that until you have deployed one." >&2

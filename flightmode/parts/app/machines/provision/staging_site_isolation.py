@@ -48,7 +48,7 @@ def render_site_port_watch(ports: Collection[int]) -> str:
     """
     log = 'echo "the staging site is stopped, because it listens on a port of production"'
     stop = f"systemctl kill --signal=KILL {STAGING.slice}; systemctl stop {STAGING.slice}"
-    return render_port_watch(ports, STAGING.user, f"{log}; {stop}", 2)
+    return render_port_watch(ports, STAGING, f"{log}; {stop}", 2)
 
 
 def render_firewall_unit(config: Config) -> str:
@@ -96,7 +96,7 @@ def render_firewall_rules(config: Config) -> str:
     own_ports = f"{{ {staging.port}{'' if config.cache.memory_mb is None else f', {staging.cache_port}'} }}"
     closed_ports = sorted(list_production_ports(config).keys() - {entry.http_port, entry.https_port})
     machine_rules = "".join(f"    {_render_address_match(host)} goto refuse\n" for host in _list_addresses(config))
-    callers = f'{{ "root", "{entry_controller_settings.USER}", "{STAGING.user}" }}'
+    callers = f'{{ "root", "{entry_controller_settings.USER}", "{STAGING.user}", {STAGING.container_ids} }}'
     return f"""# Made by `flightmode provision`.
 table {_TABLE} {{
   flags owner
@@ -117,6 +117,7 @@ table {_TABLE} {{
   chain output {{
     type filter hook output priority filter; policy accept;
     meta skuid "{STAGING.user}" jump site
+    meta skuid {STAGING.container_ids} jump site
     ip daddr 127.0.0.1 tcp dport {own_ports} {_FLAGS} == syn meta skuid != {callers} goto refuse
   }}
 }}

@@ -18,9 +18,9 @@ from flightmode.model.app.app_paths import STAGING
 from flightmode.model.app.image_release import IMAGE_COMMAND, ImageRelease
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
-from flightmode.parts.app.machines.enter_image import NO_PROGRAM
 from flightmode.parts.app.machines.health_check import UNSERVED
 from flightmode.parts.app.machines.links import run_on_each
+from flightmode.parts.app.machines.run_image import NO_PYTHON
 from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest
@@ -35,6 +35,8 @@ from flightmode.parts.app.release.check.steps import ProbeRelease
 
 _LONGEST_TEXT: Final = 500
 _SHORTEST_LOAD_S: Final = 30.0
+_LACKS_PYTHON: Final = re.compile(f"{NO_PYTHON}|failed to exec pid1")
+"""The second is what podman's init says in an image without a shell."""
 _FACTS = TypeAdapter(ReleaseFacts)
 
 
@@ -45,12 +47,9 @@ async def check_release(
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
     image_findings = [] if image is None else list(judge_image(image, setup.disposable_volumes))
-    if image is not None and image.entrypoint:
-        text = "Could not ask about the application's settings, because the image's ENTRYPOINT may change them."
-        return [*image_findings, ReleaseFinding(text)]
     request = build_probe_request(machines, release, setup, is_alone=len(names) == 1)
     answers = await run_on_each(names, lambda name: machines.run_step(name, ProbeRelease(release, request)))
-    if image is not None and all(NO_PROGRAM in result.out for result in answers.values()):
+    if image is not None and all(_LACKS_PYTHON.search(result.out) for result in answers.values()):
         return [
             *image_findings,
             ReleaseFinding("Could not ask about the application's settings: the image has no Python."),

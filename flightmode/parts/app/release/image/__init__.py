@@ -6,11 +6,15 @@ The user's computer gets the image in `pack.py`: from a registry (`fetch_image.p
 The release's archive only describes it.  The layers travel in chunks: to the database nodes as uploads, and from there
 or from another machine to each machine that lacks them (`builder.py`, `steps.py`).
 
-On a machine, `unpack_image.py` turns the chunks into a directory, as the application's user.  Only root can
-mark a release as an image.  The units are those of any release.  Their start script sees the mark, and calls
-`machines/enter_image.py`.  systemd's `RootDirectory=` would change the root of a whole unit, but the jobs' supervisor
-and the lease script of a worker are Flightmode's own programs, which the image lacks.
+On a machine, `load_image.py` gives the chunks to podman, and copies the static folders out of the image.  Only root
+can mark a release as an image.  The units are those of any release.  Their start script sees the mark, and calls
+`machines/run_image.py`, which starts `podman run`.
 
-`machines/image_access.py` has what a machine changes while it runs an image, and `check/rules/image_findings.py` the
-warnings and advice for the user.
+Podman never runs as the machine's root, but as the application's user in the unit's sandbox.  So a fault in it, or in
+the order of a switch, gives nobody root.  Root only prepares three mounts after a boot
+(`machines/prepare_containers.sh`): a user namespace with 65536 users, a file system of fixed size for the writable
+layers, and a /proc.  `machines/image_access.py` has what else a machine changes while it runs an image.
+
+A release that Flightmode 0.3 has unpacked has a directory `rootfs`.  It runs with the program that this version has
+left on the machine, until it is pruned.  A machine that lacks such a release loads it into podman.
 """

@@ -4,7 +4,9 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
+from flightmode.config import Config
 from flightmode.errors import ChunksMissing
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
@@ -13,7 +15,6 @@ from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.check.check_release import check_release
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
-from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure
 from flightmode.parts.app.release.image.steps import (
     ListChunks,
     MakeDirectories,
@@ -25,6 +26,18 @@ from flightmode.parts.app.release.image.steps import (
 
 ReadChunk = Callable[[str], bytes]
 """Returns the chunk with this digest from the upload.  Raises OSError if that lacks it."""
+
+
+def advise_on_port(image: ImageRelease, config: Config, output: str) -> list[str]:
+    """Name the image's port, if the output of a failed start shows that nothing has listened on ours."""
+    port = config.entry.port
+    if "Connection refused" not in output or not image.ports or port in image.ports:
+        return []
+    exposed = image.ports[0]
+    remedy = "Make the image listen on $PORT"
+    if exposed >= 1024 and config.app.instance == PRODUCTION:
+        remedy = f"Set `port = {exposed}` in [entry], and run `flightmode provision`"
+    return [f"The image exposes port {exposed}, and nothing listens on port {port}. {remedy}."]
 
 
 @dataclass(slots=True)
@@ -70,7 +83,7 @@ class ImageBuilder:
         return None
 
     def advise_on_failure(self, output: str) -> list[str]:
-        return advise_on_failure(self.image, self.machines.config, output)
+        return advise_on_port(self.image, self.machines.config, output)
 
     async def _prepare(self, name: str) -> Problem | None:
         machines = self.machines

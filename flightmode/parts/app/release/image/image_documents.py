@@ -91,6 +91,7 @@ class _Process(_Document):
     user: _Text = Field(default="", alias="User")
     ports: dict[str, Any] = Field(default={}, alias="ExposedPorts")
     volumes: dict[_Text, Any] = Field(default={}, alias="Volumes")
+    stop_signal: _Text = Field(default="", alias="StopSignal")
 
 
 class _RootFilesystem(_Document):
@@ -124,6 +125,7 @@ class ImageConfig(Platform):
             user=process.user,
             ports=tuple(sorted({int(port) for port in exposed if port.isdecimal()})),
             volumes=tuple(sorted(process.volumes)),
+            stop_signal=process.stop_signal,
         )
 
 

@@ -1,6 +1,7 @@
 """The shell commands that bring an image onto one machine.  Each may be repeated.  Pure."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from shlex import join
 from typing import Final
@@ -11,18 +12,24 @@ from flightmode.model.app.image_release import ARCHITECTURES
 from flightmode.model.app.releases import LARGEST_DISK_RESERVE_BYTES
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush
 from flightmode.model.postgres.old_data import DISK_ALARM_FREE
-from flightmode.parts.app.machines import disk_scripts, enter_image
+from flightmode.parts.app.machines import disk_scripts, run_image
+from flightmode.parts.app.machines.image_access import list_container_properties, start_containers_unit
+from flightmode.parts.app.machines.provision.temporary_files import render_disk_tmp
+from flightmode.parts.app.machines.provision.units import render_sandbox
 from flightmode.parts.app.machines.sandbox import BUILD_LIMITS, SPARE_MB, run_in_sandbox
 from flightmode.parts.app.machines.steps import Digest, LockedStep, MachineStep, Release
 from flightmode.parts.app.release.archive import IMAGE_FILE
-from flightmode.parts.app.release.image import steps, unpack_image
+from flightmode.parts.app.release.image import load_image, steps
 from flightmode.program_files import render_program
 from flightmode.provision.commands.apt_install import install_command
 from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
 
-_PROGRAMS: Final = ("umoci", "zstd")
-"""Each has a Debian package of its name."""
+FILES_DIR: Final = "files"
+"""The directory in an image's release that has its static folders."""
+_PACKAGES: Final = ("podman", "crun", "catatonit", "netavark", "e2fsprogs")
+_KEEPS_SETUID: Final = "RestrictSUIDSGID=no"
+"""Podman fails if it can't set a file's setuid bit.  Only the application's user can reach the store."""
 
 
 def make_directories(at: AppInstance) -> str:
@@ -32,14 +39,14 @@ def make_directories(at: AppInstance) -> str:
 
 def prepare_image(at: AppInstance, release: str) -> str:
     """Install the programs, and mark the release as an image, which also protects its chunks from pruning."""
-    too_old = "this machine was set up by a Flightmode that runs no images: run `flightmode upgrade`"
+    too_old = "this machine was set up by an older Flightmode: run `flightmode upgrade`"
     extract = sh(t"tar --occurrence=1 -xzOf {at.archives_dir}/{release} {IMAGE_FILE}")
-    has_programs = " && ".join(f"command -v {program} >/dev/null" for program in _PROGRAMS)
-    return sh(t"""[ -e {at.enter_image_program} ] || {{ echo {too_old}; exit 1; }}
+    return sh(t"""[ -e {at.run_image_program} ] || {{ echo {too_old}; exit 1; }}
 {render_durable_write(extract, sh(t"{at.images_dir}/{release}"), f"{at.root}/draft"):raw}
-if ! {{ {has_programs:raw}; }}; then
-{install_command(["--no-remove", "--no-upgrade", *_PROGRAMS]):raw}
-fi""")
+if [ "$(dpkg-query -W -f '${{db:Status-Status}}\\n' {list(_PACKAGES)} 2>&1 | sort -u)" != installed ]; then
+{install_command(["--no-remove", "--no-upgrade", *_PACKAGES]):raw}
+fi
+{start_containers_unit(at):raw}""")
 
 
 def list_chunks(at: AppInstance) -> str:
@@ -58,42 +65,68 @@ def _delete_damaged_chunks(at: AppInstance, release: str) -> str:
 done""")
 
 
-def unpack_release(config: Config, release: str) -> str:
-    """Unpack an image whose chunks have arrived."""
+def _call_loader(config: Config, verb: str) -> str:
+    """Return the command that runs `load_image.py` in the sandbox."""
     at = config.app.instance
-    home = f"{at.releases_dir}/{release}"
-    unpacking = unpack_image.Unpacking(
-        description_file=f"{at.images_dir}/{release}",
+    loading = load_image.Loading(
+        images_dir=at.images_dir,
         chunks_dir=at.chunks_dir,
+        store_dir=at.image_store_dir,
         architectures=ARCHITECTURES,
         spare_share=DISK_ALARM_FREE,
         spare_range_bytes=[SPARE_MB * 2**20, LARGEST_DISK_RESERVE_BYTES],
-        rootfs=enter_image.ROOTFS,
-        project_link=PROJECT_LINK,
-        home=at.home,
-        directories=list(enter_image.SHARED_DIRECTORIES),
-        files=list(enter_image.SHARED_FILES),
+        shell_file=run_image.SHELL_FILE,
+        files_dir=FILES_DIR,
+        workdir_link=PROJECT_LINK,
+        static_folders=list(config.app.static.values()),
     )
-    unpack = join(["exec", *module_source_argv(unpack_image), json.dumps(asdict(unpacking))])
-    limits = [f"ReadWritePaths={home}", *BUILD_LIMITS]
-    # umoci fails if it can't set a file's setuid bit.  The bits are removed before any code of the image runs.
-    unpack_limits = [*limits, "RestrictSUIDSGID=no"]
-    build = sh(t'exec "$FLIGHTMODE_ENTER_IMAGE" build {config.app.build}')
+    return join([at.run_image_program, "store", *module_source_argv(load_image), verb, json.dumps(asdict(loading))])
+
+
+def load_release(config: Config, release: str) -> str:
+    """Give podman an image whose chunks have arrived."""
+    at = config.app.instance
+    home = f"{at.releases_dir}/{release}"
+    limits = [f"ReadWritePaths={at.image_store_dir}", _KEEPS_SETUID, *BUILD_LIMITS]
+    load = f"exec {_call_loader(config, 'load')}"
+    load_limits = [*limits, f"ReadWritePaths={home}"]
+    build = sh(t"exec {at.run_image_program} build {config.app.build}")
     clean_up = sh(t"rm -rf {home}")
-    clean_up_unpacking = f"{clean_up}\n{_delete_damaged_chunks(at, release)}"
+    clean_up_loading = f"{_delete_damaged_chunks(at, release)}\n{clean_up}"
     return render_program(
         __file__,
-        "unpack_release.sh",
+        "load_release.sh",
         at=at,
         release=release,
         home=home,
-        rootfs=enter_image.ROOTFS,
-        unpack_in_sandbox=run_in_sandbox(config, at.build_unit, release, unpack, unpack_limits, clean_up_unpacking),
+        load_in_sandbox=run_in_sandbox(config, at.build_unit, release, load, load_limits, clean_up_loading),
         build_in_sandbox=(
             run_in_sandbox(config, at.build_unit, release, build, limits, clean_up) if config.app.build else ""
         ),
-        flush_home=render_flush(sh(t"{home}")),
+        flush=render_flush(sh(t"{home} {at.image_store_dir}")),
         mark_as_built=render_durable_write("echo", sh(t"{at.built_markers_dir}/{release}"), f"{at.root}/draft"),
+    )
+
+
+def copy_static_folders(config: Config, releases: Sequence[str], setting: str) -> str:
+    """Copy the static folders out of those releases that are images.  `setting` is a digest of [app.static]."""
+    at = config.app.instance
+    lines = f"{render_sandbox(config)}{render_disk_tmp(at, 'static')}".splitlines()
+    lines += [*list_container_properties(at), f"ReadWritePaths={at.image_store_dir}", *BUILD_LIMITS]
+    lines += [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
+    options = [f"--property={line}" for line in lines if line]
+    return render_program(
+        __file__,
+        "copy_static_folders.sh",
+        at=at,
+        releases=list(releases),
+        setting=setting,
+        files=FILES_DIR,
+        project_link=PROJECT_LINK,
+        systemd_run=["systemd-run", "--quiet", "--collect", "--wait", "--pipe", *options],
+        # systemd expands each `$` of an argument.
+        copy=_call_loader(config, "copy").replace("$", "$$"),
+        flush=render_flush('"$home"'),
     )
 
 
@@ -145,4 +178,4 @@ class UnpackImage(LockedStep):
     release: Release
 
     def render_change(self, config: Config) -> str:
-        return steps.unpack_release(config, self.release)
+        return steps.load_release(config, self.release)

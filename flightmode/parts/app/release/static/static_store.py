@@ -50,13 +50,14 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
     release = Path(os.path.realpath(release))
     link = release / project_link
     project = Path(os.path.realpath(link)) if link.is_symlink() else release
+    image_root = release / ("rootfs" if (release / "rootfs").is_dir() else "files")
     paths = dict[str, Path]()
     missing = list[str]()
     outside = list[str]()
     # A longer prefix comes later, and wins.
     for prefix, name in sorted(folders.items()):
         # Only in an image may the name be absolute.
-        folder = Path(os.path.realpath(f"{release}/rootfs{name}" if name.startswith("/") else project / name))
+        folder = Path(os.path.realpath(f"{image_root}{name}" if name.startswith("/") else project / name))
         is_inside = folder.is_relative_to(release) and not project.is_relative_to(folder)
         if not (is_inside and folder.is_dir()):
             missing.append(prefix)

@@ -11,6 +11,7 @@ from flightmode.model.app.app_paths import PROJECT_LINK
 from flightmode.model.web import entry_controller_settings
 from flightmode.model.web.nginx_paths import STATIC
 from flightmode.parts.app.machines.steps import LONG_S, Digest, LockedStep, MachineStep, Release
+from flightmode.parts.app.release.image.steps import copy_static_folders
 from flightmode.parts.app.release.static import static_store
 from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
@@ -43,7 +44,10 @@ class CollectStaticFiles(MachineStep):
             "needed": self.needed,
             "target": self.target,
         }
-        return call_static_store(config.app.instance.root, "collect", json.dumps(request))
+        collect = call_static_store(config.app.instance.root, "collect", json.dumps(request))
+        if not config.app.static:
+            return collect
+        return f"{copy_static_folders(config, self.built, digest_static_setting(config))}\n{collect}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,9 +19,10 @@ from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, write_image_archive
 from flightmode.parts.app.release.check.check_release import describe_setup
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
-from flightmode.parts.app.release.check.rules.image_findings import advise_on_failure, judge_image
+from flightmode.parts.app.release.check.rules.image_findings import judge_image
 from flightmode.parts.app.release.image import pack
 from flightmode.parts.app.release.image import steps as image_scripts
+from flightmode.parts.app.release.image.builder import advise_on_port
 from flightmode.parts.app.release.image.steps import ListChunks, ReceiveChunk, SendChunk
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.store import codec
@@ -162,17 +163,15 @@ async def test_the_conductor_stops_at_a_volume_that_the_running_image_lacks(imag
 @pytest.mark.parametrize(
     ("output", "ports", "remedy"),
     [
-        ("OSError: [Errno 30] Read-only file system", (), "app.build"),
-        ("chown: Operation not permitted", (), "without root"),
         ("Connection refused", (3000,), "`port = 3000`"),
-        ("Connection refused", (80,), "listens on $PORT"),
+        ("Connection refused", (80,), "listen on $PORT"),
     ],
 )
 def test_a_remedy_is_offered_only_for_a_cause_that_was_seen(output: str, ports: tuple[int, ...], remedy: str) -> None:
     image = replace(make_image(b"base"), ports=ports)
-    (advice,) = advise_on_failure(image, CONFIG, output)
+    (advice,) = advise_on_port(image, CONFIG, output)
     assert remedy in advice
-    assert advise_on_failure(image, CONFIG, "ImportError") == []
+    assert advise_on_port(image, CONFIG, "ImportError") == []
 
 
 @pytest.mark.parametrize(("setting", "wanted"), [(None, ("/start",)), ((), ()), (("tini",), ("tini",))])
@@ -214,7 +213,7 @@ def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
     store_image(machine, "a", b"base", b"top")
     (machine.root / "chunks" / compute_digest(b"base")).write_bytes(b"bane")
     machine.program("bin/systemd-run", "#!/bin/sh\nexit 1")
-    ran = machine.sh("set -e\n" + image_scripts.unpack_release(CONFIG, "a"))
+    ran = machine.sh("set -e\n" + image_scripts.load_release(CONFIG, "a"))
     assert (ran.status, "repeat the command" in ran.out) == (1, True)
     assert read_chunks(machine) == {b"top"}
 

@@ -1,8 +1,6 @@
-"""What `enter_image.py` executes for a command.  This computer's shells stand in for those of an image."""
+"""What `run_image.py` executes for a command.  This computer's shells stand in for those of an image."""
 
 import json
-import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -11,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from flightmode.parts.app.machines import enter_image, health_check
+from flightmode.parts.app.machines import health_check, run_image
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from flightmode.remote.system_python import SYSTEM_PYTHON
 from tests.wait import until_blocking
@@ -27,20 +25,26 @@ def write_entrypoint(directory: Path, text: str) -> list[str]:
     return [str(script)]
 
 
-_EXECUTE = """import json, sys
+_EXECUTE = """import json, pathlib, signal, sys, tempfile
 sys.path.append(sys.argv[2])
-import enter_image
-mode, asked, image, variables, enter_image.ENTRYPOINT_S = json.loads(sys.argv[1])
-enter_image.execute(enter_image.plan_start(mode, asked, image, variables), variables)
+import run_image
+mode, asked, image, variables, run_image.ENTRYPOINT_S = json.loads(sys.argv[1])
+with tempfile.TemporaryDirectory() as run_image._SHARED:
+    run_image._TIED = ()
+    start = run_image.plan_start(mode, asked, image, variables, "/bin/bash")
+    for name, text in start.scripts.items():
+        pathlib.Path(run_image._SHARED, name).write_text(text)
+    container = run_image.Container(start.words, variables, signal.SIGTERM)
+    sys.exit(run_image._supervise(container, start, pathlib.Path(run_image._SHARED)))
 """
 
 
 def list_arguments(
     image: dict[str, list[str]], mode: str, *asked: str, variables: dict[str, str] = VARIABLES, within_s: float = 60
 ) -> list[str]:
-    """Return a command that does what `enter-image` does after it has changed the root."""
+    """Return a command that does what `run-image` does, but without podman.  tests/hosts/test_images.py has that."""
     settings = json.dumps([mode, asked, image, variables, within_s])
-    return [SYSTEM_PYTHON, "-BISc", _EXECUTE, settings, str(Path(enter_image.__file__).parent)]
+    return [SYSTEM_PYTHON, "-BISc", _EXECUTE, settings, str(Path(run_image.__file__).parent)]
 
 
 def run(
@@ -52,8 +56,34 @@ def run(
 
 def test_the_applications_variables_overrule_those_of_the_image() -> None:
     image = {"env": ["SECRET_KEY=for-the-build", "MODE=live", "PATH=/venv/bin"], "workdir": "/app"}
-    merged = enter_image.merge_environment(image, {"SECRET_KEY": "real", "PATH": "/usr/bin"})
-    assert merged == {"SECRET_KEY": "real", "MODE": "live", "PATH": "/venv/bin", "PWD": "/app"}
+    given = {"SECRET_KEY": "real", "PATH": "/usr/bin", "HOME": "/var/lib/shop", "USER": "shop"}
+    merged = run_image.merge_environment(image, given, "shop")
+    assert merged == {"SECRET_KEY": "real", "MODE": "live", "PATH": "/venv/bin"}
+
+
+def test_no_secret_is_among_the_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(run_image, "_SCRATCH", tmp_path)
+    variables = {"TOKEN": "hush", "KEY": "hush\nhush"}
+    podman_variables = dict[str, str]()
+    words = run_image.pass_variables(variables, podman_variables)
+    words += run_image.plan_start("command", ["serve --token $TOKEN"], {}, variables, "/bin/sh").words
+    assert "hush" not in " ".join(words)
+    assert ((tmp_path / "variables").read_text(), podman_variables) == ("TOKEN=hush\n", {"KEY": "hush\nhush"})
+
+
+@pytest.mark.parametrize(
+    ("name", "number"),
+    [("SIGQUIT", 3), ("int", 2), ("10", 10), ("SIGRTMIN+3", signal.SIGRTMIN + 3), ("", 15), ("x", 15)],
+)
+def test_a_stop_signal_is_a_name_or_a_number(name: str, number: int) -> None:
+    assert run_image.parse_signal(name) == number
+
+
+def test_a_start_deletes_only_the_layers_that_nobody_uses(tmp_path: Path) -> None:
+    (tmp_path / "killed" / "files").mkdir(parents=True)
+    with run_image.open_layer(tmp_path) as first, run_image.open_layer(tmp_path) as second:
+        assert {*tmp_path.iterdir()} == {first, second}
+    assert [*tmp_path.iterdir()] == []
 
 
 @pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
@@ -88,29 +118,6 @@ def test_an_entrypoint_gets_its_own_verbs(tmp_path: Path, text: str, command: st
     assert (result.returncode, result.stdout) == (0, f"{command}\n")
 
 
-def test_a_worker_keeps_the_process_that_gets_the_signals(tmp_path: Path) -> None:
-    arguments = list_arguments({"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}, "command", "echo $$")
-    with subprocess.Popen(arguments, stdout=subprocess.PIPE) as worker:
-        assert int(worker.communicate(timeout=30)[0]) == worker.pid
-
-
-def test_a_job_has_time_to_handle_a_signal(tmp_path: Path) -> None:
-    image = {"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}
-    # dash would delay the trap until the end of a `read` that begins just after the signal.
-    script = "trap 'exit 5' TERM; echo ready; for _ in $(seq 600); do sleep 0.1; done"
-    words = list_arguments(image, "command", script, variables=IN_JOB)
-    with subprocess.Popen(words, stdout=subprocess.PIPE, start_new_session=True) as job:
-        assert job.stdout is not None
-        assert job.stdout.readline() == b"ready\n"
-        os.killpg(job.pid, signal.SIGTERM)
-        assert job.wait(30) == 5
-
-
-def test_tini_is_told_to_signal_the_job_and_not_only_its_shell(tmp_path: Path) -> None:
-    entrypoint = write_entrypoint(tmp_path, 'printenv TINI_KILL_PROCESS_GROUP; exec "$@"')
-    assert run(entrypoint, "command", "true", variables=IN_JOB).stdout == "1\n"
-
-
 def test_an_entrypoint_that_never_reads_its_arguments_is_skipped(tmp_path: Path) -> None:
     script = write_entrypoint(tmp_path, "echo serving")
     for entrypoint in (script, [*script, "web"], ["sh", "-c", "echo serving"], ["bash", "-ec", "echo serving"]):
@@ -124,24 +131,8 @@ def test_a_migration_that_became_the_web_server_is_ended(tmp_path: Path) -> None
     image = {"entrypoint": write_entrypoint(tmp_path, SERVES_BY_DEFAULT), "cmd": ["web"]}
     arguments = list_arguments(image, "migrate", "echo migrating", within_s=0.2)
     result = subprocess.run(arguments, capture_output=True, text=True, timeout=30, start_new_session=True, check=False)
-    assert result.returncode == -signal.SIGKILL
+    assert result.returncode == 128 + signal.SIGKILL
     assert f'entrypoint = [] into [app.image], and command = "{tmp_path}/start web" into [app]' in result.stderr
-
-
-def test_a_web_server_in_another_process_group_is_ended_too(tmp_path: Path) -> None:
-    # Like an init, `timeout` starts a process group.  The output stays open as long as the server runs.
-    image = {"entrypoint": ["timeout", "20", *write_entrypoint(tmp_path, SERVES_BY_DEFAULT)]}
-    arguments = list_arguments(image, "command", "echo job", variables=IN_JOB, within_s=1)
-    result = subprocess.run(arguments, capture_output=True, timeout=10, check=False)
-    assert (result.returncode, result.stdout) == (-signal.SIGKILL, b"serving\n")
-
-
-def test_no_command_starts_without_its_watcher(tmp_path: Path) -> None:
-    arguments = list_arguments({"entrypoint": write_entrypoint(tmp_path, 'exec "$@"')}, "command", "echo working")
-    # Only the second fork fails, as it does at a unit's limit of tasks.
-    arguments[2] = f"import os; os.register_at_fork(after_in_child=lambda: delattr(os, 'fork'))\n{_EXECUTE}"
-    result = subprocess.run(arguments, capture_output=True, text=True, timeout=30, check=False)
-    assert (result.returncode, result.stdout) == (127, "")
 
 
 def test_a_worker_that_gets_its_lease_late_has_time_for_its_entrypoint(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,20 +158,19 @@ def test_a_worker_that_gets_its_lease_late_has_time_for_its_entrypoint(monkeypat
     assert health_check.wait_until_healthy(check) == ("after 60 s, not started", "beat")
 
 
-def test_the_stall_guard_takes_neither_the_relay_nor_the_watcher_for_a_program(tmp_path: Path) -> None:
-    (tmp_path / enter_image.WATCHER_NAME).symlink_to(sys.executable)
+def test_the_stall_guard_takes_neither_podman_nor_the_watcher_for_a_program(tmp_path: Path) -> None:
+    (tmp_path / run_image.WATCHER_NAME).symlink_to(sys.executable)
+    (tmp_path / "podman").symlink_to("/bin/cat")
     waiting = ["-c", "import os; print(flush=True); os.read(0, 1)", "celery", "worker"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with (
-        subprocess.Popen(["/bin/cat"], **pipes) as relay,
-        subprocess.Popen(
-            [sys.executable, *waiting], executable=tmp_path / enter_image.WATCHER_NAME, **pipes
-        ) as watcher,
+        subprocess.Popen(["cat"], executable=tmp_path / "podman", **pipes) as podman,
+        subprocess.Popen([sys.executable, *waiting], executable=tmp_path / run_image.WATCHER_NAME, **pipes) as watcher,
         subprocess.Popen([sys.executable, *waiting], **pipes) as worker,
     ):
         for process in (watcher, worker):
             process.stdout.readline()
-        (program,) = find_worker_programs({"mail": [relay.pid, watcher.pid, worker.pid]})
+        (program,) = find_worker_programs({"mail": [podman.pid, watcher.pid, worker.pid]})
     assert (program.pid, program.is_alone) == (worker.pid, True)
 
 
@@ -193,7 +183,7 @@ def test_a_worker_is_not_healthy_until_its_entrypoint_has_started_it(tmp_path: P
         assert worker.stdin is not None
         assert worker.stdout is not None
         assert worker.stdout.readline() == b"preparing\n"
-        assert "ENTRYPOINT has not started" in health_check._find_unstarted_command(units)[0]
+        until_blocking(lambda: "has not started" in health_check._find_unstarted_command(units)[0], "it is watched")
         worker.stdin.write(b"go\n")
         until_blocking(lambda: not health_check._find_unstarted_command(units)[0], "the watcher ends")
         assert worker.poll() is None
@@ -210,15 +200,9 @@ def test_a_command_may_name_the_entrypoint_itself() -> None:
     assert run(["echo", "shop"], "migrate", "echo shop upgrade-schema").stdout == "shop upgrade-schema\n"
 
 
-def test_without_a_shell_the_server_gets_no_command(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(enter_image, "_find_shell", lambda _: None)
+def test_without_a_shell_the_server_gets_no_command() -> None:
     image = {"entrypoint": ["echo", "serving"]}
-    assert enter_image.plan_start("migrate", ["sleep 1"], image, VARIABLES).words == ["sleep", "1"]
-    with pytest.raises(SystemExit):
-        enter_image.plan_start("command", ["no-celery worker"], image, VARIABLES)
-    assert "write: echo serving no-celery" in capsys.readouterr().err
+    assert run_image.plan_start("migrate", ["sleep 1"], image, VARIABLES, "").words == ["sleep", "1"]
 
 
 def test_a_subcommand_replaces_that_of_the_image() -> None:
@@ -255,9 +239,9 @@ def test_a_failure_inside_a_migration_or_a_build_is_not_hidden(command: str) -> 
     assert [run([], mode, command).returncode for mode in ("migrate", "build", "command")] == [1, 1, 0]
 
 
-def test_a_migration_is_strict_without_bash_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shutil, "which", lambda *_, **__: None)
-    starts = [enter_image.plan_start("migrate", [command], {}, VARIABLES) for command in ("false; true", "true; true")]
+def test_a_migration_is_strict_without_bash_too() -> None:
+    commands = ("false; true", "true; true")
+    starts = [run_image.plan_start("migrate", [command], {}, VARIABLES, "/bin/sh") for command in commands]
     assert [subprocess.run(start.words, check=False).returncode for start in starts] == [1, 0]
 
 
@@ -274,3 +258,23 @@ def test_the_stall_guard_finds_the_worker_behind_an_entrypoint(tmp_path: Path, i
         worker_pid = int(started.stdout.readline())
         (program,) = find_worker_programs({"mail": [started.pid, worker_pid]})
     assert (program.pid, program.busy_children) == (worker_pid, 0)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "gunicorn shop:app --bind 127.0.0.1:$PORT",
+        "a  '$PORT; b' \"${PORT}x $TWO\" x$TWO'y' '' $UNSET \"$UNSET\" --name=it\"'\"s",
+    ],
+)
+def test_a_plain_command_is_split_as_bash_does(command: str) -> None:
+    variables = {"PORT": "8000", "TWO": "two words"}
+    printed = subprocess.check_output(["/bin/bash", "--norc", "-c", f"printf '%s\\0' {command}"], env=variables)
+    assert run_image.split_plain_command(command, variables) == printed.decode().split("\0")[:-1]
+
+
+@pytest.mark.parametrize(
+    "command", ["a; b", "a && b", "A=1 b", "cd x", "exec a", "a *.py", "a ${B:-c}", "a $(b)", "a > b", "a 'b", "a\\ b"]
+)
+def test_other_commands_need_a_shell(command: str) -> None:
+    assert run_image.split_plain_command(command, {}) is None

@@ -1,0 +1,37 @@
+#!/bin/sh
+## Root runs this once after each boot, in a unit of its own.  It reads nothing that an image or the application controls.
+# Made by `flightmode deploy`.  Prepares what an unprivileged podman can't make for itself.
+set -e
+mkdir -p @at.containers_dir@
+cd @at.containers_dir@
+mkdir -p layers
+install -d -m 700 hidden hidden/proc
+## The kernel lets a container mount /proc only if some mount of it is uncovered, and the sandbox covers parts of its own.
+mountpoint -q hidden/proc || mount -t proc -o nosuid,nodev,noexec proc hidden/proc
+
+# All writable layers share one file system.  Its space is reserved: a twentieth of the disk, and at most 4 GB.
+if ! mountpoint -q layers; then
+    size_mb=$(($(df -B1M --output=size . | tail -n 1) / 20))
+    rm -f hidden/layers.img
+    fallocate -l $((size_mb < 4096 ? size_mb : 4096))MiB hidden/layers.img
+    mkfs.ext4 -q -m 0 -O ^has_journal -E nodiscard,root_owner=@first_id:d@:@first_id:d@ hidden/layers.img
+    mount -o loop,nosuid,nodev,noinit_itable hidden/layers.img layers
+fi
+chmod 700 layers
+
+# The application's user owns this user namespace, so it may enter it.  It is root there, and has 65535 other users.
+if ! mountpoint -q userns; then
+    ## With this capability, no rule against unprivileged user namespaces applies.
+    setpriv --reuid=@at.user@ --regid=@at.user@ --clear-groups --inh-caps=+sys_admin --ambient-caps=+sys_admin \
+        unshare --user sleep 60 &
+    holder=$!
+    while [ "$(readlink /proc/$holder/ns/user)" = "$(readlink /proc/$$/ns/user)" ]; do sleep 0.05; done
+    ## The kernel takes a map only in a single write, which the shell's own printf does not promise.
+    env printf '0 %s 1\n1 @first_id:d@ 65535\n' "$(id -u @at.user@)" > /proc/$holder/uid_map
+    env printf '0 %s 1\n1 @first_id:d@ 65535\n' "$(id -g @at.user@)" > /proc/$holder/gid_map
+    # Nothing in it can create another user namespace.
+    nsenter --user --target $holder sh -c 'echo 0 > /proc/self/fd/3/sys/user/max_user_namespaces' 3< hidden/proc
+    touch userns
+    mount --bind /proc/$holder/ns/user userns
+    kill $holder
+fi

@@ -1,0 +1,508 @@
+"""Runs a command in a release's image, with podman.  Usage, in the release's directory: run-image MODE WORD...
+
+    words              a program and its arguments
+    command, migrate   one shell command
+    python             the arguments for the image's Python
+    build              one shell command without ENTRYPOINT, whose changes become part of the image
+    store              a program of the machine, whose podman manages the store of images
+
+This file is installed on each machine, where Debian's Python runs it, so it imports only the standard library.  It
+runs as the application's user, inside the unit's sandbox.  Its first line (`image_access.py`) has entered the user
+namespace in which that user is root.  It stays as the unit's main process, and passes signals on.
+
+Each start has a podman of its own, with its own state and process namespace.  So a kill leaves no process and no
+stale container behind, but only a directory, which the next start deletes.
+"""
+
+import fcntl
+import json
+import os
+import pwd
+import re
+import select
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NoReturn
+
+NO_PYTHON = "the image has no Python"
+WATCHER_NAME = "entrypoint-wait"
+"""This process has that name until the ENTRYPOINT has started the command.  A deploy's health check looks for it."""
+ENTRYPOINT_S = 120.0
+"""How long an ENTRYPOINT may take to start a migration, a job or `flightmode run`."""
+SHELL_FILE = "shell"
+"""A file in the release, with the path of the image's shell.  It is empty if there is none."""
+_COMPLAIN_S = 10.0
+"""When a web server or a worker logs that it is still not started.  A failed health check shows that log."""
+_IMAGE_COMMAND = "{cmd}"
+_DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_CANNOT_RUN = 127
+_POLL_S = 0.05
+_SCRATCH = Path("/var/tmp")
+"""Gets a file system in memory that only this start sees, for podman's state and the secrets."""
+_SHARED = "/run/flightmode"
+"""Where the container finds the scripts below, and leaves what they record."""
+_MACHINE_VARIABLES = re.compile(
+    r"PATH|SHELL|SHLVL|_|(OLD)?PWD|FLIGHTMODE_ENTER_IMAGE|JOURNAL_STREAM|CACHE_DIRECTORY|MEMORY_PRESSURE_\w+"
+)
+_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+_TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
+"""The kernel ends this process namespace with podman, and podman with this process."""
+_SHELLS = ("sh", "ash", "dash", "bash")
+
+_VARIABLE = re.compile(r"\$(\w+)|\$\{(\w+)\}", re.ASCII)
+_WORD_PART = re.compile(
+    rf"""'[^']*'|"(?:[^"\\`$]|{_VARIABLE.pattern})*"|{_VARIABLE.pattern}|[^\s'"\\`$;&|<>()*?\[{{~#]+""", re.ASCII
+)
+"""A quoted string, a variable, or text without any character that is special to a shell."""
+_NEEDS_SHELL = re.compile(r"\s*(\w+=|(exec|cd|set|export|source|\.|eval|ulimit|umask|:|!)(\s|$))")
+"""A command that begins with an assignment or a shell builtin."""
+_SCRIPT_OPTION = re.compile(r"-[a-z]*c")
+"""A shell's -c, alone or as in -ec."""
+_STRICT = "set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; "
+"""Makes a shell stop at the first failure.  Debian 12's sh has no pipefail."""
+
+# An ENTRYPOINT that is the web server would serve instead: a migration would not end, and a worker would look healthy.
+# So it gets a script that records the start, unless the command's first word may mean something to it.
+_THROUGH_ENTRYPOINT = """script_has() {{ printf '%s\\n' "$script" | grep -qE -- "$1"; }}
+script=
+for word in {entrypoint}; do
+    [ -f "$word" ] || word=$(command -v -- "$word" 2>/dev/null) || continue
+    [ -f "$word" ] || continue
+    case $word in *.sh) ;; *) head -c 100 "$word" 2>/dev/null | head -n 1 | grep -q '^#!.*sh' || continue ;; esac
+    script=$(grep -v '^[[:space:]]*#' "$word")
+done
+if [ -n "$script" ] && ! script_has '[$][{{]?[@*#1]'; then
+    echo "flightmode: the image's ENTRYPOINT is skipped, because it ignores its arguments." >&2
+    {without_entrypoint}
+fi
+if script_has {branch} || {{ ! command -v -- {word} >/dev/null && ! script_has '[$][{{]?1'; }}; then
+    : > {shared}/started
+    exec {entrypoint} {command}
+fi
+exec {entrypoint} {shell} {shared}/command
+"""
+_RECORD_START = """: > {shared}/started
+exec {command}
+"""
+# An ENTRYPOINT exits with 0 if another line follows "$@".
+_RECORD_STATUS = """trap : INT QUIT
+: > {shared}/started
+{command}
+status=$?
+: > {shared}/status.$status
+exit $status
+"""
+_RUN_PYTHON = f'exec "$(command -v python || command -v python3 || echo {NO_PYTHON} >&2)" "$@"'
+
+
+@dataclass(frozen=True)
+class Start:
+    """What the container executes."""
+
+    words: list[str]
+    scripts: dict[str, str] = field(default_factory=dict)
+    """The files that prove that the ENTRYPOINT has started the command, by name.  Empty if no proof is needed."""
+    complaint: str = ""
+    """What to print without that proof."""
+    is_meant_to_end: bool = False
+
+
+@dataclass(frozen=True)
+class _Process:
+    pid: int
+    parent_pid: int
+    inner_pids: list[int]
+    """Its number in each process namespace below this one: podman's, and the container's."""
+    caught_signals: int
+
+
+def split_plain_command(command: str, variables: dict[str, str]) -> list[str] | None:
+    """Return the words that a shell would make of a command, or None if the command needs a real shell."""
+    if _NEEDS_SHELL.match(command) or _WORD_PART.sub("", command).strip(" \t"):
+        return None
+
+    def expand(text: str) -> str:
+        return _VARIABLE.sub(lambda match: variables.get(match[1] or match[2], ""), text)
+
+    # A variable can't contain NUL, so NUL can mark the boundary between two words.
+    boundary = "\0"
+    words = list[str]()
+    is_word_open = False
+    for part in re.finditer(rf"{_WORD_PART.pattern}|[ \t]+", command, re.ASCII):
+        text = part[0]
+        is_quoted = text[0] in "'\""
+        if is_quoted:
+            value = text[1:-1] if text[0] == "'" else expand(text[1:-1])
+        else:
+            value = re.sub(r"[ \t\n]+", boundary, expand(text))
+        for index, piece in enumerate(value.split(boundary)):
+            if index > 0:
+                is_word_open = False
+            if is_word_open:
+                words[-1] += piece
+            elif piece or is_quoted:
+                words.append(piece)
+                is_word_open = True
+    return words
+
+
+def merge_environment(image: dict[str, Any], given: dict[str, str], user: str) -> dict[str, str]:
+    """Return the image's ENV, overridden by the given variables, except for those that describe the machine."""
+    image_variables = {name: value for name, _, value in (line.partition("=") for line in image.get("env", ()))}
+    defaults = {"HOME": f"/var/lib/{user}", "USER": user, "LOGNAME": user}
+    if "LANG" in image_variables:
+        defaults["LANG"] = "C.UTF-8"
+    app_variables = {
+        name: value
+        for name, value in given.items()
+        if not _MACHINE_VARIABLES.fullmatch(name) and defaults.get(name) != value
+    }
+    return {"PATH": _DEFAULT_PATH, **image_variables, **app_variables}
+
+
+def plan_start(mode: str, asked: list[str], image: dict[str, Any], variables: dict[str, str], shell: str) -> Start:
+    """Return what to execute.  `shell` is empty if the image has none."""
+    # To Docker, [""] means no ENTRYPOINT.
+    entrypoint = [] if image.get("entrypoint") == [""] else list(image.get("entrypoint", ()))
+    if mode == "command" and asked == [_IMAGE_COMMAND]:
+        return Start([*entrypoint, *image.get("cmd", ())])
+    words, command = _find_command(mode, asked, variables, shell)
+    # Only the image's own shell knows a variable such as HOME, and it keeps a secret out of podman's arguments.
+    directly = Start([shell, "-c", f"exec {command}"] if shell and command != shlex.join(words) else words)
+    if mode == "build" or not entrypoint or not words or words[: len(entrypoint)] == entrypoint:
+        return directly
+    if _ends_in_shell(entrypoint):
+        return Start([*entrypoint, f"exec {command}"])
+    if not shell:
+        # Nothing could record the start, and such an ENTRYPOINT is no script that prepares anything.
+        return directly
+    complaint = (
+        f'flightmode: the image\'s ENTRYPOINT has not started {words[0]!r}. A script must end with exec "$@". '
+        f"If the ENTRYPOINT is the web server, write entrypoint = [] into [app.image], and "
+        f"command = {json.dumps(shlex.join([*entrypoint, *image.get('cmd', ())]))} into [app]."
+    )
+    if _ends_in_shell(entrypoint[:-1]) and not re.search(r"\$\{?0", entrypoint[-1]):
+        if not re.search(r"\$\{?[@*#1]", entrypoint[-1]) and mode != "python":
+            # This is the shell form of ENTRYPOINT, which drops all arguments.
+            return directly
+        # `sh -c` takes the next word as $0, so "$@" would lack the command's program.
+        entrypoint.append("sh")
+    quoted = f"[\"']?{re.escape(words[0])}[\"']?"
+    script = _THROUGH_ENTRYPOINT.format(
+        entrypoint=shlex.join(entrypoint),
+        command=command,
+        word=shlex.quote(words[0]),
+        branch=shlex.quote(rf"(^|in|;;|\|)\s*{quoted}\s*[|)]|\s==?\s+{quoted}\s+\]"),
+        # The release check would miss the variables that the script sets.
+        without_entrypoint=f": > {_SHARED}/started; exit" if mode == "python" else f"exec {shell} {_SHARED}/command",
+        shell=shell,
+        shared=_SHARED,
+    )
+    # A web server and a worker run until they are stopped.  Other commands are judged by their exit status.
+    ends = mode != "command" or "FLIGHTMODE_JOB" in variables
+    recorder = (_RECORD_STATUS if ends else _RECORD_START).format(command=command, shared=_SHARED)
+    return Start([shell, f"{_SHARED}/start"], {"start": script, "command": recorder}, complaint, ends)
+
+
+def _find_command(mode: str, asked: list[str], variables: dict[str, str], shell: str) -> tuple[list[str], str]:
+    """Return the command's words, and the text from which the image's shell makes them."""
+    if mode == "words":
+        words = asked
+    elif mode == "python":
+        words = [shell, "-c", _RUN_PYTHON, "python", *asked] if shell else ["python3", *asked]
+    elif (plain_words := split_plain_command(asked[0], variables)) is not None:
+        return plain_words, asked[0]
+    elif shell:
+        words = [shell, "-c", asked[0] if mode == "command" else f"{_STRICT}{asked[0]}"]
+    else:
+        _fail("the image has no shell, so a command may have only words, quotes and $VARIABLES")
+    return words, shlex.join(words)
+
+
+def _ends_in_shell(words: list[str]) -> bool:
+    """Whether the next word would be a shell's code, as after `sh -c`."""
+    has_shell = any(word.endswith("sh") for word in words[:-1])
+    return has_shell and _SCRIPT_OPTION.fullmatch(words[-1]) is not None
+
+
+def configure_podman(store: Path, layer: Path | None) -> dict[str, str]:
+    """Write podman's settings, and return its variables.  With a `layer`, it writes there and only reads the store."""
+    subprocess.run(["/bin/mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", _SCRATCH], check=True, env={})
+    read_only = f'[storage.options]\nadditionalimagestores = ["{store}"]\n' if layer else ""
+    (_SCRATCH / "storage.conf").write_text(f"""[storage]
+driver = "overlay"
+graphroot = "{layer or store}"
+rootless_storage_path = "{layer or store}"
+runroot = "{_SCRATCH}/run"
+{read_only}""")
+    (_SCRATCH / "containers.conf").write_text(f"""[containers]
+keyring = false
+default_sysctls = []
+[network]
+network_backend = "netavark"
+network_config_dir = "{_SCRATCH}/networks"
+[engine]
+runtime = "crun"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+lock_type = "file"
+static_dir = "{_SCRATCH}/libpod"
+tmp_dir = "{_SCRATCH}/tmp"
+""")
+    return {
+        "PATH": _DEFAULT_PATH,
+        "HOME": str(_SCRATCH),
+        "XDG_RUNTIME_DIR": str(_SCRATCH),
+        "TMPDIR": "/tmp",
+        "CONTAINERS_CONF": f"{_SCRATCH}/containers.conf",
+        "CONTAINERS_STORAGE_CONF": f"{_SCRATCH}/storage.conf",
+        # As under `podman unshare`: the user namespace exists already.
+        "_CONTAINERS_USERNS_CONFIGURED": "done",
+        "_CONTAINERS_ROOTLESS_UID": str(_read_machine_uid()),
+        "_CONTAINERS_ROOTLESS_GID": Path("/proc/self/gid_map").read_text().split()[1],
+    }
+
+
+def _read_machine_uid() -> int:
+    return int(Path("/proc/self/uid_map").read_text().split()[1])
+
+
+@contextmanager
+def open_layer(layers: Path) -> Iterator[Path]:
+    """Make a directory for a writable layer, and delete those whose process has been killed.  A lock marks its use."""
+    with _lock(layers, fcntl.LOCK_EX):
+        for earlier in layers.iterdir():
+            with suppress(BlockingIOError, FileNotFoundError), _lock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                shutil.rmtree(earlier, ignore_errors=True)
+        layer = Path(tempfile.mkdtemp(dir=layers))
+        held = os.open(layer, os.O_RDONLY)
+        fcntl.flock(held, fcntl.LOCK_EX)
+    try:
+        yield layer
+    finally:
+        shutil.rmtree(layer, ignore_errors=True)
+        os.close(held)
+
+
+@contextmanager
+def _lock(directory: Path, operation: int) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, operation)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def list_run_options(mode: str, image: dict[str, Any], start: Start, mounts: list[str]) -> list[str]:
+    """Return the options of `podman run` that don't carry variables."""
+    options = ["--pull=never", "--network=host", "--uts=host", "--cgroups=disabled", "--cgroupns=host"]
+    options += ["--log-driver=none", "--sdnotify=ignore", "--systemd=false", "--http-proxy=false", "--ulimit=host"]
+    options += ["--security-opt=no-new-privileges", "--unsetenv-all", f"--entrypoint={json.dumps(start.words[:1])}"]
+    # Group 0 is the application's group on the machine, which may write the directories in `mounts`.
+    options += ["--group-add=0", *(f"--volume={mount}" for mount in mounts)]
+    # The kernel gives process 1 no signal that it does not handle.  Only s6-overlay's /init insists on that number.
+    if image.get("entrypoint") != ["/init"] or mode == "build":
+        options.append("--init")
+    if mode == "words":
+        options += ["--interactive", "--detach-keys=", *(["--tty"] if os.isatty(0) and os.isatty(1) else [])]
+    if mode == "build":
+        options += ["--name=build", "--cap-add=DAC_OVERRIDE", "--image-volume=ignore"]
+    return options
+
+
+def pass_variables(variables: dict[str, str], podman_variables: dict[str, str]) -> list[str]:
+    """Return the options that pass the variables without showing a value.  Podman's file can't hold a line break."""
+    long_names = [name for name, value in variables.items() if re.search(r"[\r\n]", value) or len(value) > 2**13]
+    podman_variables.update({name: variables[name] for name in long_names})
+    lines = (f"{name}={value}\n" for name, value in variables.items() if name not in long_names)
+    (_SCRATCH / "variables").write_bytes(os.fsencode("".join(lines)))
+    return [f"--env-file={_SCRATCH}/variables", *(f"--env={name}" for name in long_names)]
+
+
+def _list_container_processes() -> list[_Process]:
+    """Return the living processes in this start's container, in the order of their numbers there."""
+    children = dict[int, list[_Process]]()
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            text = Path(f"/proc/{name}/status").read_text(errors="replace")
+            fields = {key: value.split() for key, _, value in (line.partition(":") for line in text.split("\n"))}
+            if fields["State"][0] != "Z":
+                inner_pids = [int(pid) for pid in fields["NSpid"][1:]]
+                process = _Process(int(name), int(fields["PPid"][0]), inner_pids, int(fields["SigCgt"][0], 16))
+                children.setdefault(process.parent_pid, []).append(process)
+    family = list(children.get(os.getpid(), ()))
+    for process in family:
+        family.extend(children.get(process.pid, ()))
+    return sorted((each for each in family if len(each.inner_pids) > 1), key=lambda each: each.inner_pids[1])
+
+
+def _find_receivers(process: _Process, number: int, processes: list[_Process]) -> list[int]:
+    """Return who gets a signal that is meant for this process.
+
+    A shell without a trap would end at once, and with it the container, in the middle of a worker's task.
+    """
+    children = [each for each in processes if each.parent_pid == process.pid]
+    with suppress(OSError):
+        program = os.path.basename(Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")[0])
+        if os.fsdecode(program) in _SHELLS and children and not process.caught_signals >> (number - 1) & 1:
+            return [pid for child in children for pid in _find_receivers(child, number, processes)]
+    return [process.pid]
+
+
+class Container:
+    """A running `podman run`."""
+
+    def __init__(self, words: list[str], variables: dict[str, str], stop_signal: int) -> None:
+        self._stop_signal = stop_signal
+        self._has_init = "--init" in words
+        self._is_interactive = "--interactive" in words
+        self._last_pids: list[int] | None = None
+        """After a stop signal that went past a shell: the processes whose end is the container's."""
+        self._fatal_signal = 0
+        self._podman = subprocess.Popen([*_TIED, *words], env=variables, cwd="/", start_new_session=True)
+        for number in _SIGNALS:
+            signal.signal(number, lambda number, _: self._pass_signal(number))
+        signal.signal(signal.SIGWINCH, lambda number, _: os.killpg(self._podman.pid, number))
+
+    def _pass_signal(self, number: int) -> None:
+        processes = _list_container_processes()
+        main = processes[self._has_init :][:1]
+        if not main:
+            self._fatal_signal = number
+            self._podman.kill()
+            return
+        inner_number = self._stop_signal if number == signal.SIGTERM else number
+        receivers = _find_receivers(main[0], inner_number, processes)
+        if number == signal.SIGINT and self._is_interactive:
+            # As at a terminal, Ctrl-C reaches all processes.
+            receivers = [process.pid for process in processes[self._has_init :]]
+        for pid in receivers:
+            with suppress(ProcessLookupError):
+                os.kill(pid, inner_number)
+                os.kill(pid, signal.SIGCONT)
+        if number == signal.SIGTERM and receivers != [main[0].pid]:
+            self._last_pids = receivers
+
+    def await_file(self, proof: Path, within_s: float) -> bool:
+        """Wait until the file exists or the container has ended, and return False if the time ran out first."""
+        deadline_s = time.monotonic() + within_s
+        while not os.path.lexists(proof) and self._podman.poll() is None:
+            if time.monotonic() > deadline_s:
+                return False
+            time.sleep(_POLL_S)
+        return True
+
+    def kill(self) -> None:
+        self._podman.kill()
+
+    def wait(self) -> int:
+        """Return the exit status, as a shell would."""
+        woken, waker = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        signal.set_wakeup_fd(waker)
+        ended = os.pidfd_open(self._podman.pid) if self._podman.poll() is None else woken
+        while self._podman.poll() is None:
+            if woken in select.select([ended, woken], [], [], None if self._last_pids is None else 1.0)[0]:
+                os.read(woken, 100)
+            elif self._last_pids and not any(os.path.exists(f"/proc/{pid}") for pid in self._last_pids):
+                # The shell has gone on to its next command.
+                self._fatal_signal = signal.SIGTERM
+                self._podman.kill()
+        status = self._podman.returncode
+        if self._fatal_signal:
+            return 128 + self._fatal_signal
+        return status if status >= 0 else 128 - status
+
+
+def parse_signal(name: str) -> int:
+    """Return the number of a STOPSIGNAL.  An unknown one counts as SIGTERM."""
+    base, _, offset = name.upper().removeprefix("SIG").partition("+")
+    number = int(base) if base.isdecimal() else getattr(signal.Signals, f"SIG{base}", 0)
+    number += int(offset) if offset.isdecimal() else 0
+    return number if number in signal.valid_signals() else signal.SIGTERM
+
+
+def _supervise(container: Container, start: Start, shared: Path) -> int:
+    """Wait for the container, and return the command's exit status.  The container controls the files in `shared`."""
+    if not start.scripts:
+        return container.wait()
+    proof = shared / "started"
+    Path("/proc/self/comm").write_text(WATCHER_NAME)
+    is_late = not container.await_file(proof, ENTRYPOINT_S if start.is_meant_to_end else _COMPLAIN_S)
+    if not os.path.lexists(proof):
+        print(start.complaint, file=sys.stderr, flush=True)
+    if is_late and start.is_meant_to_end:
+        container.kill()
+    container.await_file(proof, float("inf"))
+    Path("/proc/self/comm").write_text("run-image")
+    status = container.wait()
+    if status == 0 and not os.path.lexists(proof):
+        return _CANNOT_RUN
+    failures = [int(file.suffix[1:]) for file in shared.glob("status.*") if re.fullmatch(r"\.[0-9]{1,3}", file.suffix)]
+    return status or max(failures, default=0)
+
+
+def run_container(mode: str, asked: list[str], release: Path, user: str, podman_variables: dict[str, str]) -> int:
+    """Run the command, and return its exit status."""
+    image = json.loads((release.parent.parent / "images" / release.name).read_bytes())
+    variables = merge_environment(image, dict(os.environ), user)
+    start = plan_start(mode, asked, image, variables, (release / SHELL_FILE).read_text())
+    shared = _SCRATCH / "shared"
+    shared.mkdir()
+    shared.chmod(0o1777)
+    for name, text in start.scripts.items():
+        (shared / name).write_bytes(os.fsencode(text))
+    mounts = [f"{shared}:{_SHARED}", f"/var/lib/{user}:/var/lib/{user}"]
+    if mode == "python":
+        mounts.append(f"{asked[0]}:{asked[0]}:ro")
+    if runtime_dir := variables.get("RUNTIME_DIRECTORY"):
+        os.chmod(runtime_dir, 0o775)
+        mounts.append(f"{runtime_dir}:{runtime_dir}")
+    tag = f"localhost/release:{release.name}"
+    options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, podman_variables)]
+    words = ["podman", "run", *options, tag, *start.words[1:]]
+    status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
+    if mode == "build" and status == 0:
+        # An image would keep the container's variables, and with them the secrets.
+        blanks = [f"--change=ENV {name}=" for name in variables]
+        for verb in (["commit", "--quiet", *blanks, "build", tag], ["rm", "build"]):
+            subprocess.run(["podman", *verb], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
+    return status
+
+
+def _fail(text: str) -> NoReturn:
+    print(f"flightmode: {text}", file=sys.stderr)
+    sys.exit(_CANNOT_RUN)
+
+
+def main() -> None:
+    mode, *asked = sys.argv[1:]
+    release = Path.cwd()
+    Path("/proc/self/comm").write_text("run-image")
+    user = pwd.getpwuid(_read_machine_uid()).pw_name
+    store = Path("/var/lib/containers", user)
+    if mode == "store":
+        os.execve(asked[0], asked, configure_podman(store, None))
+    if mode == "build":
+        sys.exit(run_container(mode, asked, release, user, configure_podman(store, None)))
+    with open_layer(release.parent.parent / "containers" / "layers") as layer:
+        status = run_container(mode, asked, release, user, configure_podman(store, layer))
+    # systemd tells an end by a signal from an exit status.
+    if status - 128 in (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGTERM):
+        if status - 128 != signal.SIGKILL:
+            signal.signal(status - 128, signal.SIG_DFL)
+        os.kill(os.getpid(), status - 128)
+    sys.exit(status)
+
+
+if __name__ == "__main__":
+    main()
