@@ -17,6 +17,7 @@ if ! mountpoint -q layers; then
     mkfs.ext4 -q -m 0 -O ^has_journal -E nodiscard,root_owner=@first_id:d@:@first_id:d@ hidden/layers.img
     mount -o loop,nosuid,nodev,noinit_itable hidden/layers.img layers
 fi
+rm -rf layers/lost+found
 chmod 700 layers
 
 # The application's user owns this user namespace, so it may enter it.  It is root there, and has 65535 other users.

@@ -55,7 +55,7 @@ _MACHINE_VARIABLES = re.compile(
 )
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
-"""The kernel ends this process namespace with podman, and podman with this process."""
+"""The kernel ends this process namespace with this process."""
 _SHELLS = ("sh", "ash", "dash", "bash")
 
 _VARIABLE = re.compile(r"\$(\w+)|\$\{(\w+)\}", re.ASCII)
@@ -101,7 +101,7 @@ status=$?
 : > {shared}/status.$status
 exit $status
 """
-_RUN_PYTHON = f'exec "$(command -v python || command -v python3 || echo {NO_PYTHON} >&2)" "$@"'
+_RUN_PYTHON = f'for each in python python3; do command -v $each >/dev/null && exec $each "$@"; done; echo {NO_PYTHON}'
 
 
 @dataclass(frozen=True)
@@ -237,6 +237,10 @@ def _ends_in_shell(words: list[str]) -> bool:
 def configure_podman(store: Path, layer: Path | None) -> dict[str, str]:
     """Write podman's settings, and return its variables.  With a `layer`, it writes there and only reads the store."""
     subprocess.run(["/bin/mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", _SCRATCH], check=True, env={})
+    # Podman's database has the containers' variables, and must not outlast them.
+    (_SCRATCH / "libpod").mkdir()
+    with suppress(FileExistsError):
+        ((layer or store) / "libpod").symlink_to(_SCRATCH / "libpod")
     read_only = f'[storage.options]\nadditionalimagestores = ["{store}"]\n' if layer else ""
     (_SCRATCH / "storage.conf").write_text(f"""[storage]
 driver = "overlay"
@@ -255,7 +259,6 @@ runtime = "crun"
 cgroup_manager = "cgroupfs"
 events_logger = "none"
 lock_type = "file"
-static_dir = "{_SCRATCH}/libpod"
 tmp_dir = "{_SCRATCH}/tmp"
 """)
     return {
@@ -420,6 +423,8 @@ class Container:
         status = self._podman.returncode
         if self._fatal_signal:
             return 128 + self._fatal_signal
+        if status == 128 + self._stop_signal:
+            return 128 + signal.SIGTERM
         return status if status >= 0 else 128 - status
 
 
@@ -471,10 +476,10 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
     options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, podman_variables)]
     words = ["podman", "run", *options, tag, *start.words[1:]]
     status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
-    if mode == "build" and status == 0:
+    if mode == "build":
         # An image would keep the container's variables, and with them the secrets.
-        blanks = [f"--change=ENV {name}=" for name in variables]
-        for verb in (["commit", "--quiet", *blanks, "build", tag], ["rm", "build"]):
+        commit = ["commit", "--quiet", *(f"--change=ENV {name}=" for name in variables), "build", tag]
+        for verb in (*([commit] if status == 0 else []), ["rm", "--force", "--ignore", "build"]):
             subprocess.run(["podman", *verb], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
     return status
 

@@ -119,7 +119,9 @@ def _podman(*words: str, cwd: str = "/") -> str:
 
 def _prune_store(images_dir: Path) -> set[str]:
     """Remove the images of deleted releases, and return the digests of the layers that stay."""
-    image_ids = _podman("images", "--quiet").split()
+    if interrupted := _podman("ps", "--all", "--external", "--quiet").split():
+        _podman("rm", "--force", *interrupted)
+    image_ids = sorted({*_podman("images", "--quiet").split()})
     stored_diff_ids = set()
     for stored in json.loads(_podman("image", "inspect", *image_ids)) if image_ids else ():
         releases = [tag.removeprefix(f"{_REPOSITORY}:") for tag in stored["RepoTags"] or ()]
@@ -140,9 +142,8 @@ def load(loading: Loading, release: str, image: dict[str, Any]) -> None:
     tag = f"{_REPOSITORY}:{release}"
     with tempfile.TemporaryDirectory() as folder:
         write_layout(Path(folder, "layout"), image, Path(loading.chunks_dir), stored_diff_ids)
-        image_id = _podman("pull", "--quiet", "oci:layout", cwd=folder)
+        image_id = _podman("pull", "--quiet", "oci:layout", cwd=folder).split()[-1]
     _podman("tag", image_id, tag)
-    _podman("untag", image_id, "localhost/layout")
     root = _podman("image", "mount", tag)
     Path(loading.shell_file).write_text(next((shell for shell in _SHELLS if os.path.lexists(root + shell)), ""))
     _podman("image", "unmount", tag)

@@ -28,6 +28,11 @@ from flightmode.shell_template import sh
 FILES_DIR: Final = "files"
 """The directory in an image's release that has its static folders."""
 _PACKAGES: Final = ("podman", "crun", "catatonit", "netavark", "e2fsprogs")
+_ROOT_UNITS: Final = (
+    *("podman.socket", "podman.service", "podman-restart.service"),
+    *("podman-auto-update.timer", "podman-auto-update.service"),
+)
+"""Debian's package enables these for root's own containers, of which Flightmode has none."""
 _KEEPS_SETUID: Final = "RestrictSUIDSGID=no"
 """Podman fails if it can't set a file's setuid bit.  Only the application's user can reach the store."""
 
@@ -44,7 +49,9 @@ def prepare_image(at: AppInstance, release: str) -> str:
     return sh(t"""[ -e {at.run_image_program} ] || {{ echo {too_old}; exit 1; }}
 {render_durable_write(extract, sh(t"{at.images_dir}/{release}"), f"{at.root}/draft"):raw}
 if [ "$(dpkg-query -W -f '${{db:Status-Status}}\\n' {list(_PACKAGES)} 2>&1 | sort -u)" != installed ]; then
+had_podman=$(command -v podman || :)
 {install_command(["--no-remove", "--no-upgrade", *_PACKAGES]):raw}
+[ -n "$had_podman" ] || systemctl disable --quiet --now {list(_ROOT_UNITS)}
 fi
 {start_containers_unit(at):raw}""")
 
