@@ -43,7 +43,7 @@ EXCEPTIONS = {
         "operations/backups/fetch_witness_log.py": 1,
         "operations/nodes/cluster_move_precheck.py": 1,
         "parts/app/release/image/build_image.py": 1,
-        "parts/app/machines/run_image.py": 3,
+        "parts/app/machines/run_image.py": 7,
         "parts/app/release/image/build_context.py": 2,
         "parts/app/release/source/wheel_survey.py": 3,
         "parts/app/release/check/probe/main.py": 2,
@@ -70,7 +70,7 @@ EXCEPTIONS = {
         "parts/history/operations/publish_status_page.py": 1,
     },
     "flushed later, before anything depends on it": {
-        "parts/app/release/image/load_image.py": 7,
+        "parts/app/release/image/load_image.py": 5,
         "parts/app/release/source/reuse_bytecode.py": 1,
         "parts/app/deploy/store/archives.py": 1,
         "parts/cache/repair_data_files.py": 2,

@@ -5,5 +5,6 @@ install -d -m 750 -o @at.user@ -g @at.user@ @home@
 @build_in_sandbox:raw@
 chown -hR root:@at.user@ @home@
 chmod -R u=rwX,g=rX,o= @home@
-@flush:raw@
+@flush_store:raw@
+@flush_home:raw@
 @mark_as_built:raw@

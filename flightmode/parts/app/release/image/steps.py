@@ -110,7 +110,8 @@ def load_release(config: Config, release: str) -> str:
         build_in_sandbox=(
             run_in_sandbox(config, at.build_unit, release, build, limits, clean_up) if config.app.build else ""
         ),
-        flush=render_flush(sh(t"{home} {at.image_store_dir}")),
+        flush_store=render_flush(at.image_store_dir),
+        flush_home=render_flush(sh(t"{home}")),
         mark_as_built=render_durable_write("echo", sh(t"{at.built_markers_dir}/{release}"), f"{at.root}/draft"),
     )
 

@@ -32,6 +32,7 @@ class Scratch:
     def moved(self, command: str) -> str:
         for old, new in (
             (ROOT, self.root),
+            (PRODUCTION.image_store_dir, self.home / "store"),
             (PRODUCTION.deploy_dir, self.home / "run"),
             (DIRECTORY, self.home / "etc"),
             (f"/run/{RUNTIME}", self.home / "workers"),
