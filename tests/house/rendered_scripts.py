@@ -24,6 +24,7 @@ from flightmode.parts.app.deploy.run import scripts as one_off_scripts
 from flightmode.parts.app.deploy.staging import site_files
 from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
 from flightmode.parts.app.machines import disk_scripts, lock_scripts
+from flightmode.parts.app.machines.image_access import render_prepare_script
 from flightmode.parts.app.machines.steps import HashArchives, Inspect, SaveRecord
 from flightmode.parts.app.machines.unit_scripts import check_health
 from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
@@ -213,6 +214,7 @@ def _render_deploy(config: Config) -> Iterator[str]:
     )
     yield from (lock_scripts.wrap_in_lock(at, _TOKEN, step) for step in steps)
     yield Inspect().render(config, _TOKEN)
+    yield render_prepare_script(at)
     yield HashArchives().render(config, _TOKEN)
     yield distrust_builds(at)
     yield lock_scripts.acquire_lock(at, _TOKEN, "somebody")

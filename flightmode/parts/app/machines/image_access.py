@@ -34,11 +34,16 @@ def list_container_properties(at: AppInstance) -> list[str]:
     return ["RestrictNamespaces=user mnt pid ipc", f"ReadWritePaths={paths}"]
 
 
+def render_prepare_script(at: AppInstance) -> str:
+    """Render `prepare_containers.sh`."""
+    return render_program(__file__, "prepare_containers.sh", at=at, first_id=at.container_id_base + 1)
+
+
 def start_containers_unit(at: AppInstance) -> str:
     """Return the commands that install and run `prepare_containers.sh`, if the firewall knows the containers' users."""
     too_old = "the firewall of this machine does not cover containers: run `flightmode upgrade`"
     script_file = f"{at.directory}/prepare-containers"
-    script = render_program(__file__, "prepare_containers.sh", at=at, first_id=at.container_id_base + 1)
+    script = render_prepare_script(at)
     unit = f"""[Unit]
 Description=Flightmode: prepares the containers of {at.user}
 

@@ -12,9 +12,15 @@ mountpoint -q hidden/proc || mount -t proc -o nosuid,nodev,noexec proc hidden/pr
 # All writable layers share one file system.  Its space is reserved: a twentieth of the disk, and at most 4 GB.
 if ! mountpoint -q layers; then
     size_mb=$(($(df -B1M --output=size . | tail -n 1) / 20))
-    rm -f hidden/layers.img
-    fallocate -l $((size_mb < 4096 ? size_mb : 4096))MiB hidden/layers.img
-    mkfs.ext4 -q -m 0 -O ^has_journal -E nodiscard,root_owner=@first_id:d@:@first_id:d@ hidden/layers.img
+    [ $size_mb -le 4096 ] || size_mb=4096
+    if [ ! -s hidden/layers.img ]; then
+        if [ "$(df -B1M --output=avail . | tail -n 1)" -lt $((3 * size_mb)) ]; then
+            echo "the disk of @at.root:raw@ needs $((3 * size_mb)) MB free, of which containers reserve $size_mb MB"
+            exit 1
+        fi
+        fallocate -l ${size_mb}MiB hidden/layers.img
+    fi
+    mkfs.ext4 -q -F -m 0 -O ^has_journal -E nodiscard,root_owner=@first_id:d@:@first_id:d@ hidden/layers.img
     mount -o loop,nosuid,nodev,noinit_itable hidden/layers.img layers
 fi
 rm -rf layers/lost+found

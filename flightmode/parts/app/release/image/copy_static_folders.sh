@@ -2,7 +2,7 @@
 ## A release with a `rootfs` has all of its files on the disk already.
 for release in @releases@; do
     home=@at.releases_dir@/$release
-    [ -f @at.images_dir@/"$release" ] && [ ! -d "$home/rootfs" ] || continue
+    if [ ! -f @at.images_dir@/"$release" ] || [ -d "$home/rootfs" ]; then continue; fi
     [ "$(cat "$home/static-setting" 2>/dev/null)" != @setting@ ] || continue
     rm -rf "$home/static-setting" "$home"/@files@
     install -d -m 750 -o @at.user@ -g @at.user@ "$home"/@files@
