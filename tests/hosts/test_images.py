@@ -18,6 +18,7 @@ import tomlkit
 
 from flightmode.errors import ReleaseMisconfigured
 from flightmode.model.app.app_paths import HOME, PRODUCTION, STAGING
+from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.pki import write_private
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import Founder, Ran, founder, missing
@@ -147,9 +148,7 @@ def an_image_follows_the_source_release(lab: ImageLab) -> None:
     assert "the image has no Python" in ran.out
     assert lab.list_served() == {"one"}
     assert lab.site.visit("web", "/static/one.css", 1).release == "one"
-    assert (
-        lab.me.hosts.machines["web"].root / PRODUCTION.root[1:] / "static/tree/static/built.css"
-    ).read_text() == "one"
+    assert lab.me.hosts.ssh("web", f"cat {PRODUCTION.root}/{STATIC}/{SERVED}/static/built.css") == "one"
     assert lab.site.list_failures(began_s) == []
     for name in ("migration", "mail", "beat", "job"):
         until_blocking(lambda name=name: "one" in lab.read_notes(name), f"{name} has run in the image", PATIENCE_S)
@@ -158,7 +157,7 @@ def an_image_follows_the_source_release(lab: ImageLab) -> None:
 
 def the_image_keeps_the_sandbox(lab: ImageLab) -> None:
     assert lab.run("cat about; exit 7").status == 7
-    assert lab.run("echo $(id -u) $HOME").out.split()[-2:] == ["1234", "/home/shop"]
+    assert "1234 /home/shop" in lab.run("echo $(id -u) $HOME").out
     refused = (
         "touch /srv/shop/x",
         "su root -c true",
@@ -187,7 +186,7 @@ def only_the_changed_layer_travels(lab: ImageLab) -> None:
 def a_start_script_runs_as_written(lab: ImageLab) -> None:
     assert lab.deploy(make_image("script", START_SCRIPT, User="", StopSignal="SIGUSR1")).status == 0
     assert lab.list_served() == {"script"}
-    assert lab.run("wget -qO- 127.0.0.1:9090/about").out.split()[-1] == "1234"
+    assert lab.run("wget -qO- 127.0.0.1:9090/about | grep -x 1234").status == 0
     hosts = lab.me.hosts
     servers = hosts.ssh("web", "ps -C httpd -o uid:10=,unit:40=").splitlines()
     assert {tuple(line.split()) for line in servers} == {

@@ -480,7 +480,7 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
         # An image would keep the container's variables, and with them the secrets.
         commit = ["commit", "--quiet", *(f"--change=ENV {name}=" for name in variables), "build", tag]
         for verb in (*([commit] if status == 0 else []), ["rm", "--force", "--ignore", "build"]):
-            subprocess.run(["podman", *verb], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
+            subprocess.run([*_TIED, "podman", *verb], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
     return status
 
 

@@ -123,6 +123,8 @@ def copy_static_folders(config: Config, releases: Sequence[str], setting: str) -
     lines += [*list_container_properties(at), f"ReadWritePaths={at.image_store_dir}", *BUILD_LIMITS]
     lines += [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
     options = [f"--property={line}" for line in lines if line]
+    # The default is the command, whose lines systemd would read as settings.
+    description = "--description=Flightmode: copies static files out of an image"
     return render_program(
         __file__,
         "copy_static_folders.sh",
@@ -131,7 +133,7 @@ def copy_static_folders(config: Config, releases: Sequence[str], setting: str) -
         setting=setting,
         files=FILES_DIR,
         project_link=PROJECT_LINK,
-        systemd_run=["systemd-run", "--quiet", "--collect", "--wait", "--pipe", *options],
+        systemd_run=["systemd-run", "--quiet", "--collect", "--wait", "--pipe", description, *options],
         # systemd expands each `$` of an argument.
         copy=_call_loader(config, "copy").replace("$", "$$"),
         flush=render_flush('"$home"'),
