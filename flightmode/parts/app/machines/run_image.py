@@ -237,10 +237,11 @@ def _ends_in_shell(words: list[str]) -> bool:
 def configure_podman(store: Path, layer: Path | None) -> dict[str, str]:
     """Write podman's settings, and return its variables.  With a `layer`, it writes there and only reads the store."""
     subprocess.run(["/bin/mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", _SCRATCH], check=True, env={})
-    # Podman's database has the containers' variables, and must not outlast them.
+    # Podman's database has the containers' variables, and must not outlast them.  Version 5 uses the second name.
     (_SCRATCH / "libpod").mkdir()
-    with suppress(FileExistsError):
-        ((layer or store) / "libpod").symlink_to(_SCRATCH / "libpod")
+    for name in ("libpod", "db.sql"):
+        with suppress(FileExistsError):
+            ((layer or store) / name).symlink_to(_SCRATCH / name)
     read_only = f'[storage.options]\nadditionalimagestores = ["{store}"]\n' if layer else ""
     (_SCRATCH / "storage.conf").write_text(f"""[storage]
 driver = "overlay"
