@@ -26,7 +26,6 @@ _PLAIN_COLLECTSTATIC: Final = re.compile(
 )
 _PREPARES_FILE: Final = re.compile(r"\s*(chmod|chown|sed|dos2unix|cp|mv|ln|install|echo|printf) ")
 """These name a script or a command, and don't run it."""
-_WRITES: Final = re.compile(r"\b(collectstatic|compilemessages)\b")
 
 
 def describe_framework(
@@ -61,11 +60,6 @@ def describe_framework(
         )
     elif not draft.migrate:
         draft.guesses.append("Left to you: app.migrate, if the application has migrations.")
-    if writes := _WRITES.search(start):
-        draft.start_gaps.append(
-            f"The image's start runs {writes[0]}, which fails if it writes, because the image is read-only. "
-            f"Move that step to {draft.dockerfile}."
-        )
 
 
 def _describe_settings(

@@ -25,12 +25,12 @@ from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, ReleaseSetup, list_definite_faults
-from flightmode.parts.app.release.check.rules.image_findings import judge_image
 from flightmode.parts.app.release.check.rules.release_findings import (
     judge_page_assets,
     judge_release,
     judge_removed_tasks,
 )
+from flightmode.parts.app.release.check.rules.volume_findings import judge_volumes
 from flightmode.parts.app.release.check.steps import ProbeRelease
 
 _LONGEST_TEXT: Final = 500
@@ -46,7 +46,7 @@ async def check_release(
     """Run the probe on the machines at the same time.  A probe that fails gives a finding, and no error."""
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
-    image_findings = [] if image is None else list(judge_image(image, setup.disposable_volumes))
+    image_findings = [] if image is None else list(judge_volumes(image, setup.disposable_volumes))
     request = build_probe_request(machines, release, setup, is_alone=len(names) == 1)
     answers = await run_on_each(names, lambda name: machines.run_step(name, ProbeRelease(release, request)))
     if image is not None and all(_LACKS_PYTHON.search(result.out) for result in answers.values()):

@@ -19,7 +19,7 @@ from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, write_image_archive
 from flightmode.parts.app.release.check.check_release import describe_setup
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
-from flightmode.parts.app.release.check.rules.image_findings import judge_image
+from flightmode.parts.app.release.check.rules.volume_findings import judge_volumes
 from flightmode.parts.app.release.image import pack
 from flightmode.parts.app.release.image import steps as image_scripts
 from flightmode.parts.app.release.image.builder import advise_on_port
@@ -141,12 +141,11 @@ async def test_a_volume_stops_a_first_deploy_even_if_a_node_without_the_upload_t
 def test_the_printed_line_makes_a_volume_disposable() -> None:
     def judge(lines: str) -> list[ReleaseFinding]:
         setup = describe_setup(parse_config(f"{WITH_ENTRY}\n[app.image]\n{lines}", name="it"))
-        return list(judge_image(replace(make_image(), volumes=("/cache/", "logs")), setup.disposable_volumes))
+        return list(judge_volumes(replace(make_image(), volumes=("/cache/", "logs")), setup.disposable_volumes))
 
-    warning, refusal = judge('disposable_volumes = ["/cache"]')
-    assert (warning.is_sure, refusal.is_sure, refusal.faults) == (False, True, ("volume /logs",))
-    pasted = judge(refusal.remedy[-1].removeprefix("[app.image] "))
-    assert [(finding.is_sure, "read-only" in finding.text) for finding in pasted] == [(False, True)] * 2
+    (refusal,) = judge('disposable_volumes = ["/cache"]')
+    assert (refusal.is_sure, refusal.faults) == (True, ("volume /logs",))
+    assert judge(refusal.remedy[-1].removeprefix("[app.image] ")) == []
     with pytest.raises(ConfigInvalid, match="absolute path"):
         judge('disposable_volumes = ["logs"]')
 

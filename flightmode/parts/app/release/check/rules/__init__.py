@@ -4,5 +4,5 @@ finding.py           `ReleaseFinding`, and when it counts as new
 release_findings.py  which facts are faults
 remedies.py          the lines that repair each fault
 named_variables.py   the variables of [app.environment] that an application's error names
-image_findings.py    the faults that only an image can have
+volume_findings.py   the volumes of an image
 """

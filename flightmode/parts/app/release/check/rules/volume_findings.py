@@ -9,15 +9,13 @@ from typing import Final
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 
-_WRITABLE: Final = re.compile(r"(/var)?/tmp(/.*)?")
+_TEMPORARY: Final = re.compile(r"(/var)?/tmp(/.*)?")
 
 
-def judge_image(image: ImageRelease, disposable_volumes: Sequence[str]) -> Iterator[ReleaseFinding]:
-    """Yield what the image's own configuration shows."""
+def judge_volumes(image: ImageRelease, disposable_volumes: Sequence[str]) -> Iterator[ReleaseFinding]:
+    """Yield a finding for the volumes that are neither temporary nor disposable."""
     disposable = {*map(PurePosixPath, disposable_volumes)}
-    declared = [str(PurePosixPath("/", path)) for path in image.volumes if not _WRITABLE.fullmatch(path)]
-    for path in (path for path in declared if PurePosixPath(path) in disposable):
-        yield ReleaseFinding(f"The disposable VOLUME {path!a} is read-only here. Only /tmp and $HOME take files.")
+    declared = [str(PurePosixPath("/", path)) for path in image.volumes if not _TEMPORARY.fullmatch(path)]
     if volumes := [path for path in declared if PurePosixPath(path) not in disposable]:
         named = " and ".join(map(ascii, volumes[:5]))
         yield ReleaseFinding(
