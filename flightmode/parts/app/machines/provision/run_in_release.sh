@@ -46,10 +46,10 @@ fi
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
     ulimit -d "$(awk '/^MemTotal:/ { print int($2 * @memory_percent:d@ / 100) }' /proc/meminfo)"
 fi
-## Flightmode's own commands pass the word `own` as $3, or have a path below its release in $2.
+## Flightmode's own commands pass the word `own` as $3, or name its Python in $2.
 # Flightmode's own scripts and programs stay outside an image, and enter it for the user's command.
 case ${3-$2} in
-    own | @own_programs@/*) ;;
+    own | *@own_python@*) ;;
     *) [ -z "${FLIGHTMODE_ENTER_IMAGE-}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" command "$2" ;;
 esac
 # Unlike Debian's sh, bash replaces itself with the last command, which then gets the signals.

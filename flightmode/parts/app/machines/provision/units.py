@@ -127,7 +127,7 @@ def render_run_script(memory_percent: int) -> str:
         project_link=app_paths.PROJECT_LINK,
         memory_percent=memory_percent,
         image_command=IMAGE_COMMAND,
-        own_programs=host_process_releases.CURRENT,
+        own_python=host_process_releases.RELEASE_PYTHON,
     )
     return f"{script}\n"
 
