@@ -205,7 +205,7 @@ def _render_deploy(config: Config) -> Iterator[str]:
         disk_scripts.receive_file(at, at.archives_dir, RELEASE, "0" * 64),
         image_scripts.prepare_image(at, RELEASE),
         image_scripts.load_release(config, RELEASE),
-        image_scripts.copy_static_folders(config, [RELEASE], "setting"),
+        image_scripts.copy_static_folders(config, [RELEASE], RELEASE, "setting"),
         run_probe(config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)),
         run_migration(config, RELEASE, "1"),
         switch_release(config, RELEASE),

@@ -162,6 +162,11 @@ class AppInstance:
         return f"{self.directory}/run-image"
 
     @property
+    def prune_images_script(self) -> str:
+        """Removes from podman's store what no release needs.  Each load of an image writes it."""
+        return f"{self.directory}/prune-images"
+
+    @property
     def deploy_dir(self) -> str:
         """Holds the lock of its deploys, and the script of a step."""
         return f"/run/{self.prefix}-deploy"

@@ -53,4 +53,5 @@ Reading order
   provision/          the units, the environment and the firewall
   runner/             the path from a conductor to a machine
   run_image.py        runs a command in an image, with podman.  `image_access.py` prepares a machine for that
+  make_user_namespace.py  makes the user namespace in which podman runs
 """

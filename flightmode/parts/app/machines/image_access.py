@@ -8,11 +8,12 @@ import inspect
 from typing import Final
 
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
+from flightmode.model.app.app_report import STALL_UNIT
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
-from flightmode.parts.app.machines import run_image
+from flightmode.parts.app.machines import make_user_namespace, run_image
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
-from flightmode.remote.system_python import SYSTEM_PYTHON
+from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
 from flightmode.shell_template import sh
 
 FIREWALL_TABLE: Final = "inet flightmode_app"
@@ -36,7 +37,13 @@ def list_container_properties(at: AppInstance) -> list[str]:
 
 def render_prepare_script(at: AppInstance) -> str:
     """Render `prepare_containers.sh`."""
-    return render_program(__file__, "prepare_containers.sh", at=at, first_id=at.container_id_base + 1)
+    return render_program(
+        __file__,
+        "prepare_containers.sh",
+        at=at,
+        first_id=at.container_id_base + 1,
+        make_user_namespace=module_source_argv(make_user_namespace),
+    )
 
 
 def start_containers_unit(at: AppInstance) -> str:
@@ -50,21 +57,22 @@ Description=Flightmode: prepares the containers of {at.user}
 [Service]
 Type=oneshot
 RemainAfterExit=yes
+NoNewPrivileges=yes
 ExecStart=/bin/sh {script_file}"""
     return sh(t"""nft list ruleset | grep -qF {at.container_ids} || {{ echo {too_old}; exit 1; }}
-if ! systemctl is-active --quiet {at.containers_unit}; then
 {render_durable_write(sh(t"printf '%s\\n' {script}"), script_file):raw}
 {render_durable_write(sh(t"printf '%s\\n' {unit}"), f"{UNITS}/{at.containers_unit}"):raw}
 systemctl daemon-reload
 systemctl start {at.containers_unit} || {{ journalctl -q -o cat -n 10 -u {at.containers_unit}; exit 1; }}
-fi
 install -d -m 700 -o {at.user} -g {at.user} {at.image_store_dir}""")
 
 
 def list_drop_ins(at: AppInstance) -> list[str]:
-    """Return the files that give `list_container_properties` to the web server, the workers and the jobs."""
-    parts = ("app", "worker-", "job@") if at == PRODUCTION else ("app", "worker-")
-    return [f"{UNITS}/{at.unit_name(part)}.d/image.conf" for part in parts]
+    """Return the files that give `list_container_properties` to the units that run an image or look into it."""
+    units = [at.unit_name("app"), at.unit_name("worker-")]
+    if at == PRODUCTION:
+        units += [at.unit_name("job@"), STALL_UNIT]
+    return [f"{UNITS}/{unit}.d/image.conf" for unit in units]
 
 
 def prepare_for_image(at: AppInstance) -> str:
@@ -107,4 +115,5 @@ for each in userns layers hidden/proc; do
 done
 for each in {at.images_dir}/*; do rm -f "{at.built_markers_dir}/${{each##*/}}"; done
 rm -rf --one-file-system {UNITS}/{at.containers_unit} {at.containers_dir} {at.image_store_dir}
+rm -f {at.prune_images_script}
 """

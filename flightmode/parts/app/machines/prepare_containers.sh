@@ -28,17 +28,6 @@ chmod 700 layers
 
 # The application's user owns this user namespace, so it may enter it.  It is root there, and has 65535 other users.
 if ! mountpoint -q userns; then
-    ## With this capability, no rule against unprivileged user namespaces applies.
-    setpriv --reuid=@at.user@ --regid=@at.user@ --clear-groups --inh-caps=+sys_admin --ambient-caps=+sys_admin \
-        unshare --user sleep 60 &
-    holder=$!
-    while [ "$(readlink /proc/$holder/ns/user)" = "$(readlink /proc/$$/ns/user)" ]; do sleep 0.05; done
-    ## The kernel takes a map only in a single write, which the shell's own printf does not promise.
-    env printf '0 %s 1\n1 @first_id:d@ 65535\n' "$(id -u @at.user@)" > /proc/$holder/uid_map
-    env printf '0 %s 1\n1 @first_id:d@ 65535\n' "$(id -g @at.user@)" > /proc/$holder/gid_map
-    # Nothing in it can create another user namespace.
-    nsenter --user --target $holder sh -c 'echo 0 > /proc/self/fd/3/sys/user/max_user_namespaces' 3< hidden/proc
     touch userns
-    mount --bind /proc/$holder/ns/user userns
-    kill $holder
+    @make_user_namespace@ @at.user@ @first_id:d@ hidden/proc userns
 fi

@@ -20,7 +20,9 @@ if [ -d @at.chunks_dir@ ]; then
         case $needed in *"${each##*/}"*) ;; *) rm -f "$each" ;; esac
     done
 fi
-## The next image's load removes the other images from podman's store.
 ls @at.images_dir@/* >/dev/null 2>&1 || rm -rf @at.image_store_dir@
+if [ -d @at.image_store_dir@ ] && [ -f @at.prune_images_script@ ]; then
+    sh @at.prune_images_script@ || echo "old images could not be removed from @at.image_store_dir:raw@" >&2
+fi
 ls -d @at.releases_dir@/*/rootfs >/dev/null 2>&1 || rm -f @at.directory@/enter-image
 @prune_pythons:raw@

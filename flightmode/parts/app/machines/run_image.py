@@ -2,7 +2,7 @@
 
     words              a program and its arguments
     command, migrate   one shell command
-    python             the arguments for the image's Python
+    python             the arguments for the image's Python, which runs without ENTRYPOINT
     build              one shell command without ENTRYPOINT, whose changes become part of the image
     store              a program of the machine, whose podman manages the store of images
 
@@ -14,6 +14,7 @@ Each start has a podman of its own, with its own state and process namespace.  S
 stale container behind, but only a directory, which the next start deletes.
 """
 
+import errno
 import fcntl
 import json
 import os
@@ -21,7 +22,6 @@ import pwd
 import re
 import select
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -57,6 +57,10 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal
 _TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
 """The kernel ends this process namespace with this process."""
 _SHELLS = ("sh", "ash", "dash", "bash")
+_INITS = ("tini", "tini-static", "dumb-init", "catatonit")
+"""The ENTRYPOINT of many images."""
+_LONGEST_LINE = 2**13
+"""A longer variable is not put into podman's file."""
 
 _VARIABLE = re.compile(r"\$(\w+)|\$\{(\w+)\}", re.ASCII)
 _WORD_PART = re.compile(
@@ -67,13 +71,22 @@ _NEEDS_SHELL = re.compile(r"\s*(\w+=|(exec|cd|set|export|source|\.|eval|ulimit|u
 """A command that begins with an assignment or a shell builtin."""
 _SCRIPT_OPTION = re.compile(r"-[a-z]*c")
 """A shell's -c, alone or as in -ec."""
+_READS_FIRST_WORD = re.compile(r"\$\{?0")
+_READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
 _STRICT = "set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; "
 """Makes a shell stop at the first failure.  Debian 12's sh has no pipefail."""
 
 # An ENTRYPOINT that is the web server would serve instead: a migration would not end, and a worker would look healthy.
-# So it gets a script that records the start, unless the command's first word may mean something to it.
+# So it gets a script that records the start, unless the command's first word is a verb of its own, or a subcommand.
+# A subcommand is no program, and goes to a program whose exit status is the ENTRYPOINT's: `exec shop "$@"`.
 _THROUGH_ENTRYPOINT = """script_has() {{ printf '%s\\n' "$script" | grep -qE -- "$1"; }}
-script=
+is_subcommand() {{
+    ! command -v -- {word} >/dev/null || return 1
+    [ -n "$script" ] || return 0
+    ! script_has '[$][{{]?1|(^|[;&|]|exec|eval)[[:space:]]*"?[$][{{]?[@*]' || return 1
+    printf '%s\\n' "$script" | sed -n '/exec /p;$p' | grep -qE '[[:space:]]"?[$][{{]?[@*][}}]?"?[[:space:]]*$'
+}}
+script={inline_script}
 for word in {entrypoint}; do
     [ -f "$word" ] || word=$(command -v -- "$word" 2>/dev/null) || continue
     [ -f "$word" ] || continue
@@ -82,9 +95,9 @@ for word in {entrypoint}; do
 done
 if [ -n "$script" ] && ! script_has '[$][{{]?[@*#1]'; then
     echo "flightmode: the image's ENTRYPOINT is skipped, because it ignores its arguments." >&2
-    {without_entrypoint}
+    exec {shell} {shared}/command
 fi
-if script_has {branch} || {{ ! command -v -- {word} >/dev/null && ! script_has '[$][{{]?1'; }}; then
+if script_has {own_verb} || is_subcommand; then
     : > {shared}/started
     exec {entrypoint} {command}
 fi
@@ -94,7 +107,7 @@ _RECORD_START = """: > {shared}/started
 exec {command}
 """
 # An ENTRYPOINT exits with 0 if another line follows "$@".
-_RECORD_STATUS = """trap : INT QUIT
+_RECORD_STATUS = """trap : HUP INT QUIT TERM
 : > {shared}/started
 {command}
 status=$?
@@ -123,6 +136,15 @@ class _Process:
     inner_pids: list[int]
     """Its number in each process namespace below this one: podman's, and the container's."""
     caught_signals: int
+    arguments: list[str]
+
+    def catches(self, number: int) -> bool:
+        return bool(self.caught_signals & (1 << (number - 1)))
+
+    @property
+    def is_recorder(self) -> bool:
+        """Whether it is the shell that waits for the command, to record its exit status."""
+        return self.arguments[1:2] == [f"{_SHARED}/command"]
 
 
 def split_plain_command(command: str, variables: dict[str, str]) -> list[str] | None:
@@ -169,7 +191,9 @@ def merge_environment(image: dict[str, Any], given: dict[str, str], user: str) -
     return {"PATH": _DEFAULT_PATH, **image_variables, **app_variables}
 
 
-def plan_start(mode: str, asked: list[str], image: dict[str, Any], variables: dict[str, str], shell: str) -> Start:
+def plan_start(
+    mode: str, asked: list[str], image: dict[str, Any], variables: dict[str, str], shell: str, *, is_job: bool = False
+) -> Start:
     """Return what to execute.  `shell` is empty if the image has none."""
     # To Docker, [""] means no ENTRYPOINT.
     entrypoint = [] if image.get("entrypoint") == [""] else list(image.get("entrypoint", ()))
@@ -177,40 +201,51 @@ def plan_start(mode: str, asked: list[str], image: dict[str, Any], variables: di
         return Start([*entrypoint, *image.get("cmd", ())])
     words, command = _find_command(mode, asked, variables, shell)
     # Only the image's own shell knows a variable such as HOME, and it keeps a secret out of podman's arguments.
-    directly = Start([shell, "-c", f"exec {command}"] if shell and command != shlex.join(words) else words)
-    if mode == "build" or not entrypoint or not words or words[: len(entrypoint)] == entrypoint:
-        return directly
+    needs_expansion = command != shlex.join(words)
+    direct_start = Start([shell, "-c", f"exec {command}"] if shell and needs_expansion else words)
+    # An ENTRYPOINT may migrate the database, which must not happen before the release has passed its check.
+    if mode in ("build", "python") or not entrypoint or not words or words[: len(entrypoint)] == entrypoint:
+        return direct_start
     if _ends_in_shell(entrypoint):
         return Start([*entrypoint, f"exec {command}"])
     if not shell:
         # Nothing could record the start, and such an ENTRYPOINT is no script that prepares anything.
-        return directly
+        _say("the image's ENTRYPOINT is skipped, because it may be the web server.")
+        return direct_start
     complaint = (
         f'flightmode: the image\'s ENTRYPOINT has not started {words[0]!r}. A script must end with exec "$@". '
-        f"If the ENTRYPOINT is the web server, write entrypoint = [] into [app.image], and "
+        f"If the ENTRYPOINT is the web server, or its own work (such as a migration) takes over {ENTRYPOINT_S:.0f} s, "
+        f"write entrypoint = [] into [app.image], and "
         f"command = {json.dumps(shlex.join([*entrypoint, *image.get('cmd', ())]))} into [app]."
     )
-    if _ends_in_shell(entrypoint[:-1]) and not re.search(r"\$\{?0", entrypoint[-1]):
-        if not re.search(r"\$\{?[@*#1]", entrypoint[-1]) and mode != "python":
-            # This is the shell form of ENTRYPOINT, which drops all arguments.
-            return directly
+    inline_script = ""
+    if _ends_in_shell(entrypoint[:-1]) and not _READS_FIRST_WORD.search(entrypoint[-1]):
+        inline_script = entrypoint[-1]
+        if not _READS_ARGUMENTS.search(inline_script):
+            # This is the shell form of ENTRYPOINT.
+            _say("the image's ENTRYPOINT is skipped, because it ignores its arguments.")
+            return direct_start
         # `sh -c` takes the next word as $0, so "$@" would lack the command's program.
         entrypoint.append("sh")
-    quoted = f"[\"']?{re.escape(words[0])}[\"']?"
     script = _THROUGH_ENTRYPOINT.format(
         entrypoint=shlex.join(entrypoint),
+        inline_script=shlex.quote(inline_script),
         command=command,
         word=shlex.quote(words[0]),
-        branch=shlex.quote(rf"(^|in|;;|\|)\s*{quoted}\s*[|)]|\s==?\s+{quoted}\s+\]"),
-        # The release check would miss the variables that the script sets.
-        without_entrypoint=f": > {_SHARED}/started; exit" if mode == "python" else f"exec {shell} {_SHARED}/command",
+        own_verb=shlex.quote(_match_own_verb(words[0])),
         shell=shell,
         shared=_SHARED,
     )
     # A web server and a worker run until they are stopped.  Other commands are judged by their exit status.
-    ends = mode != "command" or "FLIGHTMODE_JOB" in variables
+    ends = mode != "command" or is_job
     recorder = (_RECORD_STATUS if ends else _RECORD_START).format(command=command, shared=_SHARED)
     return Start([shell, f"{_SHARED}/start"], {"start": script, "command": recorder}, complaint, ends)
+
+
+def _match_own_verb(word: str) -> str:
+    """Return a pattern for `grep -E` that finds a branch on this word, as in `web|sync)` or `[ "$1" = sync ]`."""
+    quoted = f"[\"']?{re.escape(word)}[\"']?"
+    return rf"(^|in|;;|\|)\s*{quoted}\s*[|)]|\s==?\s+{quoted}\s+\]"
 
 
 def _find_command(mode: str, asked: list[str], variables: dict[str, str], shell: str) -> tuple[list[str], str]:
@@ -286,15 +321,25 @@ def open_layer(layers: Path) -> Iterator[Path]:
     with _lock(layers, fcntl.LOCK_EX):
         for earlier in layers.iterdir():
             with suppress(BlockingIOError, FileNotFoundError), _lock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB):
-                shutil.rmtree(earlier, ignore_errors=True)
-        layer = Path(tempfile.mkdtemp(dir=layers))
+                _delete_layer(earlier)
+        try:
+            layer = Path(tempfile.mkdtemp(dir=layers))
+        except OSError as failure:
+            if failure.errno != errno.ENOSPC:
+                raise
+            _fail(f"running containers have filled {layers}. Restart the web server or worker that writes the files.")
         held = os.open(layer, os.O_RDONLY)
         fcntl.flock(held, fcntl.LOCK_EX)
     try:
         yield layer
     finally:
-        shutil.rmtree(layer, ignore_errors=True)
+        _delete_layer(layer)
         os.close(held)
+
+
+def _delete_layer(layer: Path) -> None:
+    """What stays is tried again at the next start.  `shutil.rmtree` would raise RecursionError in a deep tree."""
+    subprocess.run(["/bin/rm", "-rf", "--one-file-system", layer], check=False, env={})
 
 
 @contextmanager
@@ -324,13 +369,27 @@ def list_run_options(mode: str, image: dict[str, Any], start: Start, mounts: lis
     return options
 
 
-def pass_variables(variables: dict[str, str], podman_variables: dict[str, str]) -> list[str]:
-    """Return the options that pass the variables without showing a value.  Podman's file can't hold a line break."""
-    long_names = [name for name, value in variables.items() if re.search(r"[\r\n]", value) or len(value) > 2**13]
-    podman_variables.update({name: variables[name] for name in long_names})
-    lines = (f"{name}={value}\n" for name, value in variables.items() if name not in long_names)
+def pass_variables(variables: dict[str, str], given: dict[str, str], podman_variables: dict[str, str]) -> list[str]:
+    """Return the options that pass the variables without showing a value that is `given`, and so may be a secret.
+
+    Podman's file can't hold a line break, so podman inherits such a value.  It must inherit nothing from the image,
+    because it runs outside the container.
+    """
+    options = [f"--env-file={_SCRATCH}/variables"]
+    lines = []
+    for name, value in variables.items():
+        line = f"{name}={value}"
+        if not re.search(r"[\r\n]", line) and len(line) <= _LONGEST_LINE:
+            lines.append(f"{line}\n")
+        elif given.get(name) != value:
+            options.append(f"--env={line}")
+        elif name in podman_variables:
+            _fail(f"in an image, the variable {name} can't have a line break or more than {_LONGEST_LINE} characters")
+        else:
+            podman_variables[name] = value
+            options.append(f"--env={name}")
     (_SCRATCH / "variables").write_bytes(os.fsencode("".join(lines)))
-    return [f"--env-file={_SCRATCH}/variables", *(f"--env={name}" for name in long_names)]
+    return options
 
 
 def _list_container_processes() -> list[_Process]:
@@ -342,7 +401,10 @@ def _list_container_processes() -> list[_Process]:
             fields = {key: value.split() for key, _, value in (line.partition(":") for line in text.split("\n"))}
             if fields["State"][0] != "Z":
                 inner_pids = [int(pid) for pid in fields["NSpid"][1:]]
-                process = _Process(int(name), int(fields["PPid"][0]), inner_pids, int(fields["SigCgt"][0], 16))
+                caught_signals = int(fields["SigCgt"][0], 16)
+                command = Path(f"/proc/{name}/cmdline").read_bytes() if len(inner_pids) > 1 else b""
+                arguments = os.fsdecode(command).split("\0")
+                process = _Process(int(name), int(fields["PPid"][0]), inner_pids, caught_signals, arguments)
                 children.setdefault(process.parent_pid, []).append(process)
     family = list(children.get(os.getpid(), ()))
     for process in family:
@@ -353,14 +415,17 @@ def _list_container_processes() -> list[_Process]:
 def _find_receivers(process: _Process, number: int, processes: list[_Process]) -> list[int]:
     """Return who gets a signal that is meant for this process.
 
-    A shell without a trap would end at once, and with it the container, in the middle of a worker's task.
+    A shell without a trap would end at once, and with it the container, in the middle of a worker's task.  An init
+    is passed over if it would hand the signal to such a shell.
     """
     children = [each for each in processes if each.parent_pid == process.pid]
-    with suppress(OSError):
-        program = os.path.basename(Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")[0])
-        if os.fsdecode(program) in _SHELLS and children and not process.caught_signals >> (number - 1) & 1:
-            return [pid for child in children for pid in _find_receivers(child, number, processes)]
-    return [process.pid]
+    below = [pid for child in children for pid in _find_receivers(child, number, processes)]
+    program = os.path.basename(process.arguments[0])
+    # Each shell catches SIGINT, and passes it to nobody.  A script with a trap for it has one for SIGTERM too.
+    has_trap = process.catches(signal.SIGTERM if number == signal.SIGINT else number)
+    is_deaf_shell = process.is_recorder or (program in _SHELLS and not has_trap)
+    is_init_of_deaf_shell = program in _INITS and below != [child.pid for child in children]
+    return below if children and (is_deaf_shell or is_init_of_deaf_shell) else [process.pid]
 
 
 class Container:
@@ -370,7 +435,7 @@ class Container:
         self._stop_signal = stop_signal
         self._has_init = "--init" in words
         self._is_interactive = "--interactive" in words
-        self._last_pids: list[int] | None = None
+        self._last_pids: set[int] = set()
         """After a stop signal that went past a shell: the processes whose end is the container's."""
         self._fatal_signal = 0
         self._podman = subprocess.Popen([*_TIED, *words], env=variables, cwd="/", start_new_session=True)
@@ -380,21 +445,27 @@ class Container:
 
     def _pass_signal(self, number: int) -> None:
         processes = _list_container_processes()
-        main = processes[self._has_init :][:1]
-        if not main:
+        if self._has_init:
+            processes = processes[1:]
+        if not processes:
             self._fatal_signal = number
             self._podman.kill()
             return
+        main = processes[0]
         inner_number = self._stop_signal if number == signal.SIGTERM else number
-        receivers = _find_receivers(main[0], inner_number, processes)
-        if number == signal.SIGINT and self._is_interactive:
-            # As at a terminal, Ctrl-C reaches all processes.
-            receivers = [process.pid for process in processes[self._has_init :]]
+        is_ctrl_c = number == signal.SIGINT and self._is_interactive
+        if is_ctrl_c:
+            # As at a terminal, it reaches all processes.
+            receivers = {process.pid for process in processes}
+        else:
+            # If the ENTRYPOINT passes the signal on, it reaches only the recorder.
+            tops = [main, *(process for process in processes if process.is_recorder)]
+            receivers = {pid for top in tops for pid in _find_receivers(top, inner_number, processes)}
         for pid in receivers:
             with suppress(ProcessLookupError):
                 os.kill(pid, inner_number)
                 os.kill(pid, signal.SIGCONT)
-        if number == signal.SIGTERM and receivers != [main[0].pid]:
+        if number in (signal.SIGTERM, signal.SIGINT) and not is_ctrl_c and main.pid not in receivers:
             self._last_pids = receivers
 
     def await_file(self, proof: Path, within_s: float) -> bool:
@@ -409,16 +480,24 @@ class Container:
     def kill(self) -> None:
         self._podman.kill()
 
+    def _has_outlived_stop(self) -> bool:
+        """Whether a shell has gone on to its next command, after the one that got the stop signal."""
+        living_pids = {process.pid for process in _list_container_processes()}
+        return bool(self._last_pids and living_pids) and living_pids.isdisjoint(self._last_pids)
+
     def wait(self) -> int:
         """Return the exit status, as a shell would."""
         woken, waker = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         signal.set_wakeup_fd(waker)
-        ended = os.pidfd_open(self._podman.pid) if self._podman.poll() is None else woken
+        watched = [woken]
+        if self._podman.poll() is None:
+            watched.append(os.pidfd_open(self._podman.pid))
         while self._podman.poll() is None:
-            if woken in select.select([ended, woken], [], [], None if self._last_pids is None else 1.0)[0]:
+            timeout_s = 1.0 if self._last_pids else None
+            readable, _, _ = select.select(watched, [], [], timeout_s)
+            if woken in readable:
                 os.read(woken, 100)
-            elif self._last_pids and not any(os.path.exists(f"/proc/{pid}") for pid in self._last_pids):
-                # The shell has gone on to its next command.
+            elif self._has_outlived_stop():
                 self._fatal_signal = signal.SIGTERM
                 self._podman.kill()
         status = self._podman.returncode
@@ -457,36 +536,56 @@ def _supervise(container: Container, start: Start, shared: Path) -> int:
     return status or max(failures, default=0)
 
 
+def list_mounts(mode: str, asked: list[str], user: str, given: dict[str, str]) -> list[str]:
+    """Return the machine's files that the container sees.  The image has no say in them."""
+    if mode == "build":
+        # It may set setuid bits, which must stay inside the store.
+        return []
+    mounts = [f"/var/lib/{user}:/var/lib/{user}"]
+    if mode == "python":
+        mounts.append(f"{asked[0]}:{asked[0]}:ro")
+    if runtime_dir := given.get("RUNTIME_DIRECTORY"):
+        os.chmod(runtime_dir, 0o775)
+        mounts.append(f"{runtime_dir}:{runtime_dir}")
+    return mounts
+
+
 def run_container(mode: str, asked: list[str], release: Path, user: str, podman_variables: dict[str, str]) -> int:
     """Run the command, and return its exit status."""
     image = json.loads((release.parent.parent / "images" / release.name).read_bytes())
-    variables = merge_environment(image, dict(os.environ), user)
-    start = plan_start(mode, asked, image, variables, (release / SHELL_FILE).read_text())
+    given = dict(os.environ)
+    variables = merge_environment(image, given, user)
+    shell = (release / SHELL_FILE).read_text()
+    start = plan_start(mode, asked, image, variables, shell, is_job="FLIGHTMODE_JOB" in given)
     shared = _SCRATCH / "shared"
     shared.mkdir()
     shared.chmod(0o1777)
     for name, text in start.scripts.items():
         (shared / name).write_bytes(os.fsencode(text))
-    mounts = [f"{shared}:{_SHARED}", f"/var/lib/{user}:/var/lib/{user}"]
-    if mode == "python":
-        mounts.append(f"{asked[0]}:{asked[0]}:ro")
-    if runtime_dir := variables.get("RUNTIME_DIRECTORY"):
-        os.chmod(runtime_dir, 0o775)
-        mounts.append(f"{runtime_dir}:{runtime_dir}")
+    mounts = [f"{shared}:{_SHARED}", *list_mounts(mode, asked, user, given)]
     tag = f"localhost/release:{release.name}"
-    options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, podman_variables)]
+    options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, given, podman_variables)]
     words = ["podman", "run", *options, tag, *start.words[1:]]
     status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
     if mode == "build":
-        # An image would keep the container's variables, and with them the secrets.
-        commit = ["commit", "--quiet", *(f"--change=ENV {name}=" for name in variables), "build", tag]
-        for verb in (*([commit] if status == 0 else []), ["rm", "--force", "--ignore", "build"]):
-            subprocess.run([*_TIED, "podman", *verb], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
+        if status == 0:
+            # An image would keep the container's variables, and with them the secrets.
+            blanks = [f"--change=ENV {name}=" for name in variables if name in given]
+            _call_podman(["commit", "--quiet", *blanks, "build", tag], podman_variables)
+        _call_podman(["rm", "--force", "--ignore", "build"], podman_variables)
     return status
 
 
+def _call_podman(words: list[str], podman_variables: dict[str, str]) -> None:
+    subprocess.run([*_TIED, "podman", *words], env=podman_variables, stdout=subprocess.DEVNULL, check=True)
+
+
+def _say(text: str) -> None:
+    print(f"flightmode: {text}", file=sys.stderr, flush=True)
+
+
 def _fail(text: str) -> NoReturn:
-    print(f"flightmode: {text}", file=sys.stderr)
+    _say(text)
     sys.exit(_CANNOT_RUN)
 
 

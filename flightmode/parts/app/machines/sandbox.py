@@ -69,6 +69,7 @@ def join_with_release(instance: AppInstance, release: str, systemd_run: Sequence
     """Complete a `systemd-run` command, so that it runs one of Flightmode's own commands in a release or an image."""
     unit = instance.containers_unit
     is_image = t"[ -f {instance.images_dir}/{release} ]"
+    # A release that is no image gets a property that its sandbox has anyway, because none may be empty.
     options = " ".join(
         sh(t'--property="$({is_image} && echo {line} || echo RestrictNamespaces=yes)"')
         for line in (*list_container_properties(instance), f"Wants={unit}", f"After={unit}")

@@ -39,6 +39,7 @@ _TAKES_TASKS = re.compile(
     r"|\barq\s|dramatiq|huey|db_worker|procrastinate|qcluster"
 )
 _SHELL = re.compile(r"(?:\S*/)?(?:a|ba|da)?sh\s")
+_RUN_IMAGE = re.compile(r"\S*python\S* -IS \S*/run-image ")
 _HUEY = re.compile(r"\S*python\S*\s.*\b(?:huey_consumer|run_huey)\b")
 _HUEY_FINISHES_ON_SIGTERM = re.compile(r"\s(?:-g ?|--graceful-signal[ =])TERM\b")
 _LEAVE_PROCESSES = "[Service]\nRestart=no\nKillMode=none\nExecStop=\nExecStopPost=\n"
@@ -162,8 +163,12 @@ def _restart_into_wait(settings: WorkerSettings, marked_units: list[str]) -> lis
 
 def ask_to_finish(pid: int) -> None:
     """Send the signal after which a worker finishes its tasks and exits.  By default, Huey drops them at SIGTERM."""
-    command = _read_command(pid)
-    needs_sigint = _HUEY.match(command) and not _HUEY_FINISHES_ON_SIGTERM.search(command)
+    pids = [pid]
+    if _RUN_IMAGE.match(_read_command(pid)):
+        # It passes the signal on, and its own arguments may name only a script.
+        pids = next((list(unit) for unit in _list_processes().values() if pid in unit), pids)
+    commands = map(_read_command, pids)
+    needs_sigint = any(_HUEY.match(each) and not _HUEY_FINISHES_ON_SIGTERM.search(each) for each in commands)
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGINT if needs_sigint else signal.SIGTERM)
         os.kill(pid, signal.SIGCONT)

@@ -83,6 +83,19 @@ def list_worker_pids(proc: Path = Path("/proc")) -> dict[str, list[int]]:
     return pids
 
 
+def enter_containers_namespace(namespace: Path, pids: Mapping[str, Collection[int]]) -> None:
+    """Enter the containers' user namespace if a worker is in it.  Only there can its USER's open files be read.
+
+    A release that is built from source, or that Flightmode 0.3 has unpacked, can't be examined from there.
+    """
+    for pid in (pid for unit_pids in pids.values() for pid in unit_pids):
+        # The sandbox refuses this after a switch to a release that is no image.
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError), namespace.open("rb") as file:
+            if namespace.samefile(f"/proc/{pid}/ns/user"):
+                os.setns(file, os.CLONE_NEWUSER)
+                return
+
+
 def find_worker_programs(pids: Mapping[str, Collection[int]]) -> list[WorkerProgram]:
     """Describe the workers that run a known library."""
     programs = (_find_program(name, list(_read_processes(pids[name]))) for name in sorted(pids))

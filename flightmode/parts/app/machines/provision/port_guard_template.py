@@ -19,6 +19,7 @@ def render_port_watch(ports: Collection[int], at: AppInstance, stop: str, every_
     """
     port_filter = " or ".join(f"sport = :{port}" for port in sorted(ports))
     list_sockets = f'found=$(ss -Htlne "{port_filter}") || {{ echo "the ports can\'t be watched"; exit 1; }}'
+    # The base is a multiple of 100,000, so a container's IDs differ only in their last five digits.
     listens = f'echo "$found" | grep -qwE "uid:($uid|{at.container_id_base // 10**5}[0-9]{{5}})"'
     return (
         f"uid=$(id -u {at.user}) || exit 1; while :; do {list_sockets}; if {listens}; then {stop}; fi; "

@@ -114,8 +114,11 @@ def describe_setup(config: Config) -> ReleaseSetup:
 
 
 def resolve_image_command(setup: ReleaseSetup, image: ImageRelease | None) -> ReleaseSetup:
-    """Put the image's own command in the place of its placeholder."""
-    if image is None or setup.command != IMAGE_COMMAND:
+    """Put the image's own command in the place of its placeholder, and note its ENTRYPOINT."""
+    if image is None:
+        return setup
+    setup = replace(setup, has_entrypoint=any(image.entrypoint))
+    if setup.command != IMAGE_COMMAND:
         return setup
     return replace(setup, command=image.cmd[-1] if image.cmd[1:2] == ("-c",) else shlex.join(image.cmd))
 

@@ -11,7 +11,7 @@ from flightmode.config import Config
 from flightmode.parts.app.machines.sandbox import run_in_sandbox
 from flightmode.parts.app.machines.steps import LockedStep, Release
 from flightmode.parts.app.release.check.probe import main
-from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, READ_ONLY_OPTION, ReleaseProbeRequest
+from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, ReleaseProbeRequest
 from flightmode.shell_template import sh
 
 
@@ -43,9 +43,7 @@ def run_probe(
     at = config.app.instance
     file = f"{at.deploy_dir}/probe.pyz"
     python = '${FLIGHTMODE_ENTER_IMAGE:+"$FLIGHTMODE_ENTER_IMAGE"} python'
-    # An image's ENTRYPOINT runs first, and must not migrate the database for a release that may be refused.
-    read_only = sh(t'[ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || export PGOPTIONS="${{PGOPTIONS-}} "{READ_ONLY_OPTION}')
-    start = sh(t"{read_only:raw}\nexec {python:raw} {[file, json.dumps(asdict(request))]}")
+    start = sh(t"exec {python:raw} {[file, json.dumps(asdict(request))]}")
     # The probe starts its last load within `load_s`.  If memory runs out, it dies before the running application.
     limits = [f"TimeoutStartSec={round(2 * request.load_s) + 10}", "OOMScoreAdjust=1000"]
     return f"""echo {base64.b64encode(probe).decode()} | base64 -d > {file}

@@ -6,7 +6,12 @@ for release in @releases@; do
     [ "$(cat "$home/static-setting" 2>/dev/null)" != @setting@ ] || continue
     rm -rf "$home/static-setting" "$home"/@files@
     install -d -m 750 -o @at.user@ -g @at.user@ "$home"/@files@
-    @systemd_run@ --property="ReadWritePaths=$home/@files:raw@" @at.run_script@ "$home" @copy@ own </dev/null >&2 || exit
+    if ! @systemd_run@ --property="ReadWritePaths=$home/@files:raw@" @at.run_script@ "$home" @copy@ own </dev/null >&2; then
+        rm -rf "$home"/@files@
+        ## An old release must not stop the deploy that replaces it.
+        [ "$release" != @target@ ] || exit 1
+        continue
+    fi
     chown -hR root:@at.user@ "$home"/@files@
     chmod -R u=rwX,g=rX,o=,ug-s "$home"/@files@
     ln -sfn @files@/@project_link@ "$home"/@project_link@

@@ -1,4 +1,4 @@
-"""Gives a release's image to podman, or copies folders out of it.  The arguments are a verb, and `Loading` as JSON.
+"""Loads a release's image, copies folders out of it, or prunes the store.  Arguments: a verb, and `Loading` as JSON.
 
 Debian's Python runs this file in the release's directory, through `run-image store`.  So podman unpacks the layers as
 the application's user, in a sandbox that can write only the store and that directory.  This file imports only the
@@ -26,12 +26,14 @@ _REPOSITORY = "localhost/release"
 _SHELLS = ("/bin/bash", "/usr/local/bin/bash", "/bin/sh")
 _WATCH_INTERVAL_S = 0.02
 _SPARE_INODES_SHARE = 0.1
+_MOST_LINKS = 40
 
 
 @dataclass(frozen=True)
 class Loading:
     """Where the machine keeps images, and what it needs of one."""
 
+    releases_dir: str
     images_dir: str
     chunks_dir: str
     store_dir: str
@@ -67,6 +69,10 @@ def watch_disk(loading: Loading) -> None:
             sys.stdout.flush()
             os._exit(1)
         time.sleep(_WATCH_INTERVAL_S)
+
+
+def _start_watching_disk(loading: Loading) -> None:
+    threading.Thread(target=watch_disk, args=(loading,), daemon=True).start()
 
 
 def write_layout(layout: Path, image: dict[str, Any], chunks_dir: Path, stored_diff_ids: set[str]) -> None:
@@ -117,19 +123,65 @@ def _podman(*words: str, cwd: str = "/") -> str:
     return subprocess.run(["podman", *words], stdout=subprocess.PIPE, text=True, check=True, cwd=cwd).stdout.strip()
 
 
-def _prune_store(images_dir: Path) -> set[str]:
-    """Remove the images of deleted releases, and return the digests of the layers that stay."""
+def _pull(loading: Loading, image: dict[str, Any], stored_diff_ids: set[str]) -> str:
+    """Add an image to the store, and return its ID."""
+    with tempfile.TemporaryDirectory() as folder:
+        write_layout(Path(folder, "layout"), image, Path(loading.chunks_dir), stored_diff_ids)
+        return _podman("pull", "--quiet", "oci:layout", cwd=folder).split()[-1]
+
+
+def prune_store(loading: Loading) -> set[str]:
+    """Remove what no release needs, and return the digests of the layers that stay."""
     if interrupted := _podman("ps", "--all", "--external", "--quiet").split():
         _podman("rm", "--force", *interrupted)
     image_ids = sorted({*_podman("images", "--quiet").split()})
-    stored_diff_ids = set()
+    kept_stacks = []
     for stored in json.loads(_podman("image", "inspect", *image_ids)) if image_ids else ():
         releases = [tag.removeprefix(f"{_REPOSITORY}:") for tag in stored["RepoTags"] or ()]
-        if any((images_dir / release).exists() for release in releases):
-            stored_diff_ids.update(stored["RootFS"]["Layers"])
+        if any(Path(loading.releases_dir, release).exists() for release in releases):
+            kept_stacks.append(stored["RootFS"]["Layers"])
         else:
             _podman("rmi", "--force", "--ignore", stored["Id"])
-    return stored_diff_ids
+    # An interrupted pull leaves its finished layers.  Podman removes a layer only with an image, so they get one.
+    for stack in list_layer_stacks(Path(loading.store_dir)):
+        if stack not in kept_stacks:
+            layers = [{"diff_id": digest.removeprefix("sha256:"), "size": 1} for digest in stack]
+            image = {"architecture": loading.architectures[os.uname().machine], "layers": layers}
+            _podman("rmi", "--force", "--no-prune", _pull(loading, image, set(stack)))
+    return {digest for stack in kept_stacks for digest in stack}
+
+
+def list_layer_stacks(store: Path) -> list[list[str]]:
+    """Return the digests from the bottom up, for each complete layer that has no other on top of it."""
+    index = store / "overlay-layers" / "layers.json"
+    records = json.loads(index.read_bytes()) if index.exists() else []
+    layers = {each["id"]: each for each in records if "diff-digest" in each}
+    stacks = []
+    for top in sorted(layers.keys() - {layer.get("parent") for layer in layers.values()}):
+        stack = list[str]()
+        layer = layers.get(top)
+        while layer:
+            stack.insert(0, layer["diff-digest"])
+            layer = layers.get(layer.get("parent"))
+        stacks.append(stack)
+    return stacks
+
+
+def is_file_in_image(root: str, path: str) -> bool:
+    """Whether the path leads to a file, if links are followed as they would be in the container."""
+    resolved = "/"
+    names = path.split("/")
+    links = 0
+    while names and links <= _MOST_LINKS:
+        step = posixpath.normpath(posixpath.join(resolved, names.pop(0)))
+        if os.path.islink(root + step):
+            links += 1
+            target = os.readlink(root + step)
+            names = [*target.split("/"), *names]
+            resolved = "/" if target.startswith("/") else resolved
+        else:
+            resolved = step
+    return not names and os.path.isfile(root + resolved)
 
 
 def load(loading: Loading, release: str, image: dict[str, Any]) -> None:
@@ -138,19 +190,18 @@ def load(loading: Loading, release: str, image: dict[str, Any]) -> None:
     if image["architecture"] != needed:
         text = f"the image is for {image['architecture']}, and this machine needs {needed}."
         sys.exit(f'{text} Set `platform = "linux/{needed}"` in [app.image]')
-    stored_diff_ids = _prune_store(Path(loading.images_dir))
+    stored_diff_ids = prune_store(loading)
+    _start_watching_disk(loading)
     tag = f"{_REPOSITORY}:{release}"
-    with tempfile.TemporaryDirectory() as folder:
-        write_layout(Path(folder, "layout"), image, Path(loading.chunks_dir), stored_diff_ids)
-        image_id = _podman("pull", "--quiet", "oci:layout", cwd=folder).split()[-1]
-    _podman("tag", image_id, tag)
+    _podman("tag", _pull(loading, image, stored_diff_ids), tag)
     root = _podman("image", "mount", tag)
-    Path(loading.shell_file).write_text(next((shell for shell in _SHELLS if os.path.lexists(root + shell)), ""))
+    Path(loading.shell_file).write_text(next((shell for shell in _SHELLS if is_file_in_image(root, shell)), ""))
     _podman("image", "unmount", tag)
 
 
 def copy_static_folders(loading: Loading, release: str, image: dict[str, Any]) -> None:
     """Copy those of the folders that exist.  Podman resolves the links in their paths within the image."""
+    _start_watching_disk(loading)
     workdir = posixpath.normpath(posixpath.join("/", image.get("workdir") or "/"))
     files = Path(loading.files_dir).absolute()
     Path(f"{files}{workdir}").mkdir(parents=True, exist_ok=True)
@@ -172,12 +223,15 @@ def copy_static_folders(loading: Loading, release: str, image: dict[str, Any]) -
 
 
 def main() -> None:
-    verb = {"load": load, "copy": copy_static_folders}[sys.argv[1]]
+    verb = sys.argv[1]
     loading = Loading(**json.loads(sys.argv[2]))
-    threading.Thread(target=watch_disk, args=(loading,), daemon=True).start()
     release = Path.cwd().name
     try:
-        verb(loading, release, json.loads(Path(loading.images_dir, release).read_bytes()))
+        if verb == "prune":
+            prune_store(loading)
+        else:
+            image = json.loads(Path(loading.images_dir, release).read_bytes())
+            {"load": load, "copy": copy_static_folders}[verb](loading, release, image)
     except subprocess.CalledProcessError as failure:
         sys.exit(f"the image can't be loaded: `podman {failure.cmd[1]}` has failed (exit status {failure.returncode})")
     except OSError as failure:

@@ -76,6 +76,7 @@ def _call_loader(config: Config, verb: str) -> str:
     """Return the command that runs `load_image.py` in the sandbox."""
     at = config.app.instance
     loading = load_image.Loading(
+        releases_dir=at.releases_dir,
         images_dir=at.images_dir,
         chunks_dir=at.chunks_dir,
         store_dir=at.image_store_dir,
@@ -90,6 +91,26 @@ def _call_loader(config: Config, verb: str) -> str:
     return join([at.run_image_program, "store", *module_source_argv(load_image), verb, json.dumps(asdict(loading))])
 
 
+def _list_store_runner(config: Config, purpose: str) -> list[str]:
+    """Return the `systemd-run` command for a sandbox that may write the store."""
+    at = config.app.instance
+    lines = f"{render_sandbox(config)}{render_disk_tmp(at, 'static')}".splitlines()
+    lines += [*list_container_properties(at), f"ReadWritePaths={at.image_store_dir}", *BUILD_LIMITS]
+    lines += [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
+    options = [f"--property={line}" for line in lines if line]
+    # The default is the command, whose lines systemd would read as settings.
+    description = f"--description=Flightmode: {purpose}"
+    return ["systemd-run", "--quiet", "--collect", "--wait", "--pipe", description, *options]
+
+
+def _install_prune_script(config: Config) -> str:
+    """Return the command that writes the script with which pruning and a failed load free the store's space."""
+    # systemd expands each `$` of an argument.
+    prune = f"exec {_call_loader(config, 'prune')}".replace("$", "$$")
+    script = sh(t"{_list_store_runner(config, 'removes old images')} /bin/sh -c {prune} </dev/null >&2")
+    return render_durable_write(sh(t"printf '%s\\n' {script}"), config.app.instance.prune_images_script)
+
+
 def load_release(config: Config, release: str) -> str:
     """Give podman an image whose chunks have arrived."""
     at = config.app.instance
@@ -98,7 +119,7 @@ def load_release(config: Config, release: str) -> str:
     load = f"exec {_call_loader(config, 'load')}"
     load_limits = [*limits, f"ReadWritePaths={home}"]
     build = sh(t"exec {at.run_image_program} build {config.app.build}")
-    clean_up = sh(t"rm -rf {home}")
+    clean_up = sh(t"rm -rf {home}\nsh {at.prune_images_script} || :")
     clean_up_loading = f"{_delete_damaged_chunks(at, release)}\n{clean_up}"
     return render_program(
         __file__,
@@ -106,6 +127,7 @@ def load_release(config: Config, release: str) -> str:
         at=at,
         release=release,
         home=home,
+        install_prune_script=_install_prune_script(config),
         load_in_sandbox=run_in_sandbox(config, at.build_unit, release, load, load_limits, clean_up_loading),
         build_in_sandbox=(
             run_in_sandbox(config, at.build_unit, release, build, limits, clean_up) if config.app.build else ""
@@ -116,24 +138,19 @@ def load_release(config: Config, release: str) -> str:
     )
 
 
-def copy_static_folders(config: Config, releases: Sequence[str], setting: str) -> str:
+def copy_static_folders(config: Config, releases: Sequence[str], target: str, setting: str) -> str:
     """Copy the static folders out of those releases that are images.  `setting` is a digest of [app.static]."""
     at = config.app.instance
-    lines = f"{render_sandbox(config)}{render_disk_tmp(at, 'static')}".splitlines()
-    lines += [*list_container_properties(at), f"ReadWritePaths={at.image_store_dir}", *BUILD_LIMITS]
-    lines += [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
-    options = [f"--property={line}" for line in lines if line]
-    # The default is the command, whose lines systemd would read as settings.
-    description = "--description=Flightmode: copies static files out of an image"
     return render_program(
         __file__,
         "copy_static_folders.sh",
         at=at,
         releases=list(releases),
+        target=target,
         setting=setting,
         files=FILES_DIR,
         project_link=PROJECT_LINK,
-        systemd_run=["systemd-run", "--quiet", "--collect", "--wait", "--pipe", description, *options],
+        systemd_run=_list_store_runner(config, "copies static files out of an image"),
         # systemd expands each `$` of an argument.
         copy=_call_loader(config, "copy").replace("$", "$$"),
         flush=render_flush('"$home"'),

@@ -27,15 +27,14 @@ class RequireStaticSetting(MachineStep):
 
 
 @dataclass(frozen=True, slots=True)
-class CollectStaticFiles(MachineStep):
+class CollectStaticFiles(LockedStep):
     """Copy the releases' static files into the machine's store, and print its `StaticInventory`."""
 
-    within_s = LONG_S
     built: tuple[Release, ...]
     needed: tuple[Release, ...]
     target: Release
 
-    def render(self, config: Config, token: str) -> str:
+    def render_change(self, config: Config) -> str:
         request = {
             "folders": config.app.static,
             "setting": digest_static_setting(config),
@@ -47,7 +46,7 @@ class CollectStaticFiles(MachineStep):
         collect = call_static_store(config.app.instance.root, "collect", json.dumps(request))
         if not config.app.static:
             return collect
-        return f"{copy_static_folders(config, self.built, digest_static_setting(config))}\n{collect}"
+        return f"{copy_static_folders(config, self.built, self.target, digest_static_setting(config))}\n{collect}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,6 @@ from flightmode.provision.desired.systemd_units import quote_argument, render_sa
 _DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
 """systemd applies these to every unit whose name begins with `flightmode-worker-`."""
 _STALL_TIMER: Final = "flightmode-stall-guard.timer"
-_STALL_UNIT: Final = "flightmode-stall-guard.service"
 _RESTART_TRIGGER: Final = "flightmode-web-restart.path"
 _RESTART_UNIT: Final = "flightmode-web-restart.service"
 _SCAN_TIMER: Final = "flightmode-files.timer"
@@ -43,7 +42,7 @@ REMOVAL: Final = f"""set -e
 [ ! -e {UNITS}/{_RESTART_TRIGGER} ] || systemctl disable --quiet --now {_RESTART_TRIGGER}
 rm -f {UNITS}/{_RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
 [ ! -e {UNITS}/{_STALL_TIMER} ] || systemctl disable --quiet --now {_STALL_TIMER}
-rm -rf {UNITS}/{_STALL_TIMER} {UNITS}/{_STALL_UNIT} /run/{app_report.STALL_RUNTIME}
+rm -rf {UNITS}/{_STALL_TIMER} {UNITS}/{app_report.STALL_UNIT} /run/{app_report.STALL_RUNTIME}
 [ ! -e {UNITS}/{_SCAN_TIMER} ] || systemctl disable --quiet --now {_SCAN_TIMER}
 rm -rf {UNITS}/{_SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
 rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
@@ -65,7 +64,7 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
         DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(host.proxy_user).encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART_UNIT_TEXT.encode(), PUBLIC),
-        DesiredFile(f"{UNITS}/{_STALL_UNIT}", _render_stall_unit(config).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{app_report.STALL_UNIT}", _render_stall_unit(config).encode(), PUBLIC),
         *unit_files(triggers),
     )
     return replace(

@@ -31,7 +31,7 @@ import run_image
 mode, asked, image, variables, run_image.ENTRYPOINT_S = json.loads(sys.argv[1])
 with tempfile.TemporaryDirectory() as run_image._SHARED:
     run_image._TIED = ()
-    start = run_image.plan_start(mode, asked, image, variables, "/bin/bash")
+    start = run_image.plan_start(mode, asked, image, variables, "/bin/bash", is_job="FLIGHTMODE_JOB" in variables)
     for name, text in start.scripts.items():
         pathlib.Path(run_image._SHARED, name).write_text(text)
     container = run_image.Container(start.words, variables, signal.SIGTERM)
@@ -65,7 +65,7 @@ def test_no_secret_is_among_the_arguments(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(run_image, "_SCRATCH", tmp_path)
     variables = {"TOKEN": "hush", "KEY": "hush\nhush"}
     podman_variables = dict[str, str]()
-    words = run_image.pass_variables(variables, podman_variables)
+    words = run_image.pass_variables(variables, variables, podman_variables)
     words += run_image.plan_start("command", ["serve --token $TOKEN"], {}, variables, "/bin/sh").words
     assert "hush" not in " ".join(words)
     assert ((tmp_path / "variables").read_text(), podman_variables) == ("TOKEN=hush\n", {"KEY": "hush\nhush"})
@@ -77,6 +77,36 @@ def test_no_secret_is_among_the_arguments(tmp_path: Path, monkeypatch: pytest.Mo
 )
 def test_a_stop_signal_is_a_name_or_a_number(name: str, number: int) -> None:
     assert run_image.parse_signal(name) == number
+
+
+@pytest.mark.parametrize("value", ["two\nlines", "x" * 10_000])
+def test_podman_inherits_no_variable_of_the_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value: str) -> None:
+    monkeypatch.setattr(run_image, "_SCRATCH", tmp_path)
+    podman_variables = {"PATH": "/bin"}
+    options = run_image.pass_variables({"PATH": value, "NOTE": value}, {"PATH": "/bin"}, podman_variables)
+    assert (options[1:], podman_variables) == ([f"--env=PATH={value}", f"--env=NOTE={value}"], {"PATH": "/bin"})
+    with pytest.raises(SystemExit):
+        run_image.pass_variables({"PATH": value}, {"PATH": value}, podman_variables)
+
+
+def test_the_release_check_never_runs_the_entrypoint() -> None:
+    for entrypoint in (["/migrate-and-start.sh"], ["sh", "-c"], ["sh", "-c", "migrate; serve"]):
+        start = run_image.plan_start("python", ["probe"], {"entrypoint": entrypoint}, VARIABLES, "/bin/sh")
+        assert start == run_image.plan_start("python", ["probe"], {}, VARIABLES, "/bin/sh")
+
+
+@pytest.mark.parametrize("last_lines", ['"$@"; echo done', '"$@"\necho done', 'env "$@"\necho done'])
+def test_a_failure_counts_if_only_the_entrypoint_finds_the_program(tmp_path: Path, last_lines: str) -> None:
+    (tmp_path / "migrate-shop").symlink_to("/bin/false")
+    text = f"PATH={tmp_path}:$PATH\n{last_lines}"
+    for entrypoint in (write_entrypoint(tmp_path, text), ["sh", "-c", text]):
+        assert run(entrypoint, "migrate", "migrate-shop").returncode == 1
+
+
+@pytest.mark.parametrize("text", ['exec echo shop "$@"', 'true\necho shop "$@"\n'])
+def test_a_script_may_pass_a_subcommand_to_its_program(tmp_path: Path, text: str) -> None:
+    result = run(write_entrypoint(tmp_path, text), "migrate", "upgrade-schema")
+    assert (result.returncode, result.stdout) == (0, "shop upgrade-schema\n")
 
 
 def test_a_start_deletes_only_the_layers_that_nobody_uses(tmp_path: Path) -> None:
@@ -122,6 +152,7 @@ def test_an_entrypoint_that_never_reads_its_arguments_is_skipped(tmp_path: Path)
     script = write_entrypoint(tmp_path, "echo serving")
     for entrypoint in (script, [*script, "web"], ["sh", "-c", "echo serving"], ["bash", "-ec", "echo serving"]):
         assert run(entrypoint, "command", "echo working").stdout == "working\n"
+        assert "ENTRYPOINT is skipped" in run(entrypoint, "command", "true").stderr
 
 
 SERVES_BY_DEFAULT = 'case $1 in bash|sh) exec "$@" ;; *) echo serving; exec sleep 60 ;; esac'

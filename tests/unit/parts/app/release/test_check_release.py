@@ -13,13 +13,14 @@ from rq.cli import main as rq_cli
 
 from flightmode.cli.line_wrap import wrap_line
 from flightmode.errors import BuildFailed, ReleaseMisconfigured
+from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.deploy import rollout
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.machines.sandbox import render_log_excerpt
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.project.rules.build_failures import NO_PYTHON, explain_build
 from flightmode.parts.app.release.archive import PackedRelease
-from flightmode.parts.app.release.check.check_release import parse_facts
+from flightmode.parts.app.release.check.check_release import parse_facts, resolve_image_command
 from flightmode.parts.app.release.check.probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.server_command import replace_server
 from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
@@ -113,6 +114,13 @@ def test_an_answer_cannot_control_the_terminal() -> None:
 )
 def test_only_what_is_surely_broken_or_unsafe_is_sure(facts: ReleaseFacts, sure: list[bool]) -> None:
     assert [finding.is_sure for finding in judge_release([facts, facts], SETUP)] == sure
+
+
+def test_an_entrypoint_makes_each_finding_a_warning() -> None:
+    facts = ReleaseFacts(refused_domains=["shop.example.test"])
+    for entrypoint, is_sure in (((), True), (("",), True), (("/start.sh",), False)):
+        setup = resolve_image_command(SETUP, ImageRelease("shop", "amd64", (), entrypoint=entrypoint))
+        assert [finding.is_sure for finding in judge_release([facts], setup)] == [is_sure]
 
 
 def test_machines_must_have_the_same_key() -> None:

@@ -52,6 +52,16 @@ def test_each_library_gets_the_signal_that_lets_its_task_finish(command: str, ex
             worker.kill()
 
 
+def test_huey_behind_an_images_script_gets_its_signal(monkeypatch: pytest.MonkeyPatch) -> None:
+    commands = {7: "/usr/bin/python3 -IS /etc/flightmode/app/run-image command {cmd} ", 8: "python huey_consumer a.b "}
+    sent = []
+    monkeypatch.setattr(replace_workers, "_read_command", commands.get)
+    monkeypatch.setattr(replace_workers, "_list_processes", lambda: {"mail.scope": {7: 1, 8: 7}})
+    monkeypatch.setattr(replace_workers.os, "kill", lambda *arguments: sent.append(arguments))
+    ask_to_finish(7)
+    assert sent == [(7, signal.SIGINT), (7, signal.SIGCONT)]
+
+
 @pytest.mark.parametrize(("limit", "free_bytes"), [("400000", 50000), ("max", 512000), ("9000000", 512000)])
 def test_the_slice_and_the_machine_both_limit_the_memory(tmp_path: Path, limit: str, free_bytes: int) -> None:
     assert measure_memory(CGROUP, tmp_path) == (0, float("inf"))

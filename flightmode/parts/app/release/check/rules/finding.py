@@ -21,6 +21,8 @@ class ReleaseSetup:
     cache_evicts: bool = False
     has_bucket: bool = False
     disposable_volumes: Sequence[str] = ()
+    has_entrypoint: bool = False
+    """Whether the release is an image with an ENTRYPOINT.  The probe runs without it."""
     replaces_release: bool = False
     """Whether another release runs.  `provision` would start a new worker in that one."""
 

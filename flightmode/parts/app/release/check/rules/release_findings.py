@@ -97,7 +97,13 @@ def judge_release(answers: Sequence[ReleaseFacts], setup: ReleaseSetup) -> list[
             *_judge_workers(facts, setup),
         ):
             findings.setdefault(finding.text, replace(finding, is_sure=finding.is_sure and facts.is_exact))
-    return list(findings.values())
+    return [_allow_for_entrypoint(finding) if setup.has_entrypoint else finding for finding in findings.values()]
+
+
+def _allow_for_entrypoint(finding: ReleaseFinding) -> ReleaseFinding:
+    """An ENTRYPOINT may set variables or write settings, so no finding is sure."""
+    doubt = "The check ran without the image's ENTRYPOINT. If that corrects this, ignore the warning."
+    return replace(finding, is_sure=False, remedy=(*finding.remedy, doubt))
 
 
 def judge_removed_tasks(new: Sequence[ReleaseFacts], running: ReleaseFacts) -> Iterator[ReleaseFinding]:

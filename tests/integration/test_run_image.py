@@ -1,0 +1,199 @@
+"""`run-image` and `load_image.py` with this computer's podman, in a mount namespace whose /var/lib is the test's.
+
+There is no systemd here, and so no sandbox.  tests/hosts/test_images.py has that.
+"""
+
+import hashlib
+import json
+import os
+import platform
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flightmode.model.app.image_release import ARCHITECTURES
+from flightmode.parts.app.machines import make_user_namespace
+from flightmode.parts.app.machines.image_access import render_run_image_program
+from flightmode.parts.app.release.image import load_image
+from flightmode.parts.app.workers import worker_processes
+from flightmode.remote.system_python import module_source_argv
+from tests.images import Entry, Files, list_busybox_files, write_tar
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        os.geteuid() != 0 or not all(map(shutil.which, ("podman", "crun", "catatonit"))),
+        reason="needs root, podman, crun and catatonit",
+    ),
+]
+
+ROOT = "/var/lib/app"
+NOBODY = 65534
+FIRST_ID = 1_900_200_001
+BASE = {**list_busybox_files(), "etc/passwd": "root:x:0:0::/root:/bin/sh\n"}
+WAITS = "trap 'sleep 0.3; echo finished; exit 0' TERM INT; echo ready; while :; do sleep 0.1; done"
+
+
+@dataclass
+class Machine:
+    """`lib` is the directory that the process `holder_pid` sees as /var/lib."""
+
+    lib: Path
+    holder_pid: int
+
+    def enter(self, directory: str = "/") -> list[str]:
+        return ["nsenter", "--mount", f"--target={self.holder_pid}", "env", f"--chdir={directory}"]
+
+    def start(self, release: str, *words: str, **variables: str) -> subprocess.Popen[str]:
+        as_app = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"]
+        arguments = [*self.enter(f"{ROOT}/releases/{release}"), *as_app, f"{ROOT}/run-image", *words]
+        environment = {"PATH": "/usr/bin:/bin", **variables}
+        return subprocess.Popen(arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+
+    def run(self, release: str, *words: str, **variables: str) -> tuple[int, str]:
+        with self.start(release, *words, **variables) as process:
+            output, _ = process.communicate(timeout=60)
+        return process.returncode, output
+
+    def call_loader(self, release: str, verb: str, spare_bytes: int = 0) -> tuple[int, str]:
+        directories = (f"{ROOT}/releases", f"{ROOT}/images", f"{ROOT}/chunks", "/var/lib/containers/nobody")
+        loading = load_image.Loading(*directories, ARCHITECTURES, 0, [spare_bytes] * 2, "shell", "files", "link", [])
+        return self.run(release, "store", *module_source_argv(load_image), verb, json.dumps(asdict(loading)))
+
+    def add(self, release: str, *layers: Files | bytes, **settings: Any) -> None:
+        described = []
+        for layer in (BASE, *layers):
+            content = layer if isinstance(layer, bytes) else write_tar(layer)
+            digest = hashlib.sha256(content).hexdigest()
+            (self.lib / "app/chunks" / digest).write_bytes(content)
+            described.append({"diff_id": digest, "size": len(content), "chunks": [digest]})
+        image = {"architecture": ARCHITECTURES[platform.machine()], "layers": described, **settings}
+        (self.lib / "app/images" / release).write_text(json.dumps(image))
+        (self.lib / "app/releases" / release).mkdir()
+        os.chown(self.lib / "app/releases" / release, NOBODY, NOBODY)
+
+    def load(self, release: str, *layers: Files, **settings: Any) -> None:
+        self.add(release, *layers, **settings)
+        assert self.call_loader(release, "load") == (0, "")
+
+    def list_stored_files(self) -> set[str]:
+        return {file.name for file in (self.lib / "containers/nobody/overlay").glob("*/diff/*.txt")}
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    lib = tmp_path / "lib"
+    for name in ("app/releases", "app/images", "app/chunks", "app/containers/layers", "containers/nobody", "nobody"):
+        (lib / name).mkdir(parents=True)
+        os.chown(lib / name, NOBODY, NOBODY)
+    (lib / "app/containers/userns").touch()
+    program = lib / "app/run-image"
+    program.write_text(render_run_image_program(SimpleNamespace(containers_dir=f"{ROOT}/containers")))
+    program.chmod(0o755)
+    # crun refuses a mixture of both versions of cgroups.
+    mounts = 'mount --bind "$0" /var/lib; mount -t cgroup2 -o ro none /sys/fs/cgroup'
+    hold = ["unshare", "--mount", "sh", "-ec", f"{mounts}; echo; read -r _", lib]
+    with subprocess.Popen(hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout is not None
+        assert holder.stdout.readline()
+        machine = Machine(lib, holder.pid)
+        arguments = ["nobody", str(FIRST_ID), "/proc", f"{ROOT}/containers/userns"]
+        subprocess.run([*machine.enter(), *module_source_argv(make_user_namespace), *arguments], check=True)
+        yield machine
+    subprocess.run(["rm", "-rf", lib], check=True)
+
+
+def test_an_images_variables_count_only_inside_it(machine: Machine) -> None:
+    (machine.lib / "other").mkdir(mode=0o700)
+    os.chown(machine.lib / "other", NOBODY, NOBODY)
+    machine.load("a", env=["RUNTIME_DIRECTORY=/var/lib/other", "CONTAINERS_CONF=two,\nlines"])
+    script = 'echo "$CONTAINERS_CONF $KEY $RUNTIME_DIRECTORY"; ! test -e /var/lib/other && ! unshare -U true'
+    assert machine.run("a", "command", script, KEY="a\nb") == (0, "two,\nlines a\nb /var/lib/other\n")
+    assert (machine.lib / "other").stat().st_mode & 0o777 == 0o700
+
+
+def test_a_build_sees_no_home_and_stores_no_secret(machine: Machine) -> None:
+    machine.load("a", env=["MODE=live"])
+    assert machine.run("a", "build", "! test -e /var/lib/nobody && echo made > /b", TOKEN="hush-hush") == (0, "")
+    assert machine.run("a", "command", "cat /b; echo $MODE") == (0, "made\nlive\n")
+    assert subprocess.run(["grep", "-rqs", "hush-hush", machine.lib / "containers"], check=False).returncode == 1
+    assert machine.call_loader("a", "prune") == (0, "")
+    assert machine.run("a", "command", "cat /b") == (0, "made\n")
+
+
+def test_pruning_frees_a_deleted_release_and_a_failed_load_on_a_full_disk(machine: Machine) -> None:
+    machine.load("kept", {"kept.txt": "1"})
+    machine.load("old", {"old.txt": "1"})
+    # Its last layer ends in the middle of a file.
+    machine.add("failed", {"kept.txt": "1"}, {"a.txt": "1"}, {"b.txt": "1"}, write_tar({"c.txt": "1" * 9999})[:5000])
+    assert machine.call_loader("failed", "load")[0] == 1
+    assert {"old.txt", "a.txt", "b.txt"} <= machine.list_stored_files()
+    for release in ("old", "failed"):
+        shutil.rmtree(machine.lib / "app/releases" / release)
+    assert machine.call_loader("kept", "prune", spare_bytes=2**60) == (0, "")
+    assert machine.list_stored_files() == {"kept.txt"}
+    assert machine.run("kept", "command", "cat /kept.txt") == (0, "1")
+
+
+def test_a_job_has_time_to_finish_behind_any_entrypoint(machine: Machine) -> None:
+    init = Path(str(shutil.which("catatonit"))).read_bytes()
+    files = {"catatonit": Entry(init), "job": WAITS, "plain.sh": '"$@"\ntrue'}
+    files["traps.sh"] = "\"$@\" & trap 'kill $!' TERM; wait; wait"
+    for number, entrypoint in enumerate((["/catatonit", "--"], ["sh", "/plain.sh"], ["sh", "/traps.sh"])):
+        machine.load(f"r{number}", files, entrypoint=entrypoint)
+        with machine.start(f"r{number}", "command", "sh /job", FLIGHTMODE_JOB="nightly") as job:
+            assert job.stdout is not None
+            assert job.stdout.readline() == "ready\n"
+            job.terminate()
+            assert (job.stdout.read(), job.wait()) == ("finished\n", 0)
+
+
+def test_sigint_reaches_a_worker_behind_a_script(machine: Machine) -> None:
+    machine.load("a", {"job": WAITS, "start.sh": "sh /job\ntrue"}, cmd=["sh", "/start.sh"])
+    with machine.start("a", "command", "{cmd}") as worker:
+        assert worker.stdout is not None
+        assert worker.stdout.readline() == "ready\n"
+        worker.send_signal(signal.SIGINT)
+        assert worker.stdout.read() == "finished\n"
+
+
+def test_a_deep_tree_in_a_layer_is_deleted(machine: Machine) -> None:
+    machine.load("a")
+    assert machine.run("a", "words", "mkdir", "-p", "/d" * 1500) == (0, "")
+    assert [*(machine.lib / "app/containers/layers").iterdir()] == []
+
+
+def test_a_shell_is_looked_for_inside_the_image(machine: Machine) -> None:
+    links = {"usr/local/bin": Entry(kind=tarfile.SYMTYPE, target="/usr/bin")}
+    machine.load("a", links)
+    assert (machine.lib / "app/releases/a/shell").read_text() == "/bin/sh"
+
+
+_LOOK = f"""import os, pathlib, runpy, subprocess, sys
+module = runpy.run_path(sys.argv[1])
+os.setgroups([]); os.setresgid(*[{NOBODY}] * 3); os.setresuid(*[{NOBODY}] * 3)
+print(os.access(f"/proc/{{sys.argv[2]}}/fd", os.R_OK))
+module["enter_containers_namespace"](pathlib.Path("{ROOT}/containers/userns"), {{"mail": [int(sys.argv[2])]}})
+print(bool(module["_list_pipe_ends"](int(sys.argv[2]))))
+"""
+
+
+def test_the_stall_guard_reads_the_pipes_of_an_images_user(machine: Machine) -> None:
+    machine.load("a", user="1234")
+    with machine.start("a", "words", "sh", "-c", "echo | { echo ready; sleep 60; }") as worker:
+        assert worker.stdout is not None
+        assert worker.stdout.readline() == "ready\n"
+        pid = subprocess.check_output(["pgrep", "--newest", "--euid", str(FIRST_ID + 1233)], text=True).strip()
+        look = [*machine.enter(), sys.executable, "-c", _LOOK, worker_processes.__file__, pid]
+        seen = subprocess.run(look, stdout=subprocess.PIPE, text=True, check=False).stdout
+        worker.kill()
+    assert seen == "False\nTrue\n"
