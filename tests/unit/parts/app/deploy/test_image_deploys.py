@@ -229,3 +229,26 @@ def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypa
         ran = machine.sh("set -e\n" + switch_release(CONFIG, release))
         assert ran.status == 0, ran.err
         assert {file.exists() for file in files} == {release == "image"}
+
+
+def test_a_failed_load_and_pruning_both_free_the_store(tmp_path: Path) -> None:
+    machine = Scratch(tmp_path)
+    for name in ("run", "store"):
+        (tmp_path / name).mkdir()
+    store_image(machine, "a", b"base")
+    # It fails the load, and runs the command of any other unit, in which `$$` means `$`.
+    run = 'for last; do :; done; [ "$last" != own ] && sh -c "$(printf %s "$last" | sed \'s/[$][$]/$/g\')"'
+    machine.program("bin/systemd-run", f"#!/bin/sh\n{run}")
+    machine.program("etc/run-image", '#!/bin/sh\necho "$1 $6" >> "$MACHINE/verbs"')
+    assert machine.sh("set -e\n" + image_scripts.load_release(CONFIG, "a")).status == 1
+    assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["a"])).status == 0
+    assert (tmp_path / "verbs").read_text() == "store prune\n" * 2
+
+
+def test_only_the_new_releases_static_files_can_stop_a_deploy(tmp_path: Path) -> None:
+    machine = Scratch(tmp_path)
+    store_image(machine, "old", b"base")
+    machine.program("bin/systemd-run", "#!/bin/sh\nexit 1")
+    for target, status in (("new", 0), ("old", 1)):
+        script = image_scripts.copy_static_folders(CONFIG, ["new", "old"], target, "setting")
+        assert machine.sh(f"set -e\n{script}").status == status
