@@ -49,9 +49,10 @@ def describe_framework(
         )
     start = read_start_text(image, draft)
     _describe_static(image, start, usual, draft)
-    if _MIGRATES.search(start):
-        draft.start_gaps.append(
-            "The image's start migrates, which every machine does at each start. Move that step to app.migrate."
+    if _MIGRATES.search(start) and not draft.migrate:
+        draft.lacks_migration = (
+            "The image's start migrates, and two machines may do that at the same moment. "
+            "Write the same step into app.migrate, which runs once before them."
         )
     elif usual.migrate and not draft.migrate:
         draft.lacks_migration = (

@@ -35,7 +35,8 @@ def test_a_start_script_runs_as_written() -> None:
     files = {"Dockerfile": f"{BASE}CMD ./go.sh", "go.sh": script, "uwsgi.ini": "attach-daemon = ./manage.py send"}
     draft = draft_image(DJANGO | files)
     assert (draft.command, draft.entrypoint, draft.migrate, draft.workers) == ("{cmd}", None, [], {})
-    assert ("gunicorn" in said(draft), draft.lacks_migration) == (False, "")
+    assert (said(draft), "start migrates" in draft.lacks_migration) == ("", True)
+    assert not draft_image(DJANGO | files | {"Procfile": "release: ./manage.py migrate"}).lacks_migration
 
 
 def test_static_files_that_the_start_collects_are_served() -> None:
@@ -46,7 +47,7 @@ def test_static_files_that_the_start_collects_are_served() -> None:
     }
     draft = draft_image(DJANGO | files)
     assert (draft.command, draft.port, draft.static) == ("/app/go.sh", 5000, {"/static/": "collected"})
-    assert draft.build == ["poetry run python manage.py collectstatic --no-input"]
+    assert (draft.build, said(draft)) == (["poetry run python manage.py collectstatic --no-input"], "")
 
 
 def test_the_image_chooses_its_own_settings() -> None:
