@@ -1,6 +1,6 @@
 """Images run on hosts, beside releases that are built from source.
 
-This is one long test, and each step starts from the state that the previous step left.  The image has only BusyBox.
+In each test, a step starts from the state that the previous step left.  The image has only BusyBox.
 """
 
 import os
@@ -10,7 +10,7 @@ import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 
 import pytest
@@ -20,9 +20,11 @@ from flightmode.errors import ReleaseMisconfigured
 from flightmode.model.app.app_paths import HOME, PRODUCTION, STAGING
 from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.pki import write_private
+from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
 from tests.hosts.machines import Founder, Ran, founder, missing
 from tests.hosts.release_lab import APPS, DOMAIN, PATIENCE_S, ReleaseLab
+from tests.hosts.released import environment_of
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.image_tools import Registry, isolate_podman, run_registry
 from tests.images import BUSYBOX, Entry, Files, SampleImage, list_busybox_files
@@ -38,6 +40,8 @@ pytestmark = [
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
+WITHOUT_PODMAN = "ce759504"
+"""The last release that unpacks images itself."""
 SETTINGS = {
     "databases": {"app": {}},
     "app": {
@@ -91,6 +95,7 @@ def make_image(
 class ImageLab:
     site: ReleaseLab
     registry: Registry
+    provisioner: Founder
 
     @property
     def me(self) -> Founder:
@@ -112,8 +117,9 @@ class ImageLab:
 
 
 @contextmanager
-def open_lab() -> Iterator[ImageLab]:
-    with founder() as operator, ObjectStorage(operator.hosts.entrance, STORAGE) as storage:
+def open_lab(released: str = "") -> Iterator[ImageLab]:
+    """Provision the hosts with a released commit, or else with the checkout.  The lab's operator has the checkout."""
+    with founder(release=not released) as operator, ObjectStorage(operator.hosts.entrance, STORAGE) as storage:
         scratch = operator.hosts.scratch_dir
         (scratch / "registry").mkdir()
         with run_registry(scratch / "registry") as registry:
@@ -123,7 +129,8 @@ def open_lab() -> Iterator[ImageLab]:
             site = ReleaseLab(me)
             for name in APPS:
                 shutil.copytree(make_wheels_layer(), me.hosts.machines[name].root, dirs_exist_ok=True)
-            me.begins()
+            then = replace(me, environment={**environment_of(released), **variables}) if released else me
+            then.begins()
             knows_storage(me, storage)
             backs_up(me, storage)
             entry = {"domains": [DOMAIN], "machines": list(APPS), "certificate": "own", "health_path": "/health"}
@@ -131,8 +138,9 @@ def open_lab() -> Iterator[ImageLab]:
             pair = site.seller.issue_peer("shop", (DOMAIN, "staging.example.test"))
             write_private(me.home / "secrets" / "entry-certificate", pair.certificate + pair.key)
             write_private(me.home / "secrets" / "entry-ca", site.seller.pem)
-            me.does("provision")
-            yield ImageLab(site, registry)
+            with reuse_old_release(me.hosts, released) if released else nullcontext():
+                then.does("provision")
+            yield ImageLab(site, registry, then)
 
 
 def deploy_from_source(lab: ImageLab) -> None:
@@ -277,3 +285,23 @@ def test_images_run_beside_source_releases() -> None:
         staging_runs_an_image(lab)
         nothing_needs_the_registry_again(lab)
         a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab)
+
+
+def test_an_image_of_the_release_without_podman_survives_the_upgrade() -> None:
+    with open_lab(WITHOUT_PODMAN) as lab:
+        lab.provisioner.does("deploy", "--image", lab.registry.push("shop:live", make_image("one")))
+        copy_new_release(lab.me.hosts)
+        with lab.site.customers():
+            began_s = time.monotonic()
+            lab.me.does("upgrade", within_s=1500.0)
+            assert lab.site.list_failures(began_s) == []
+        lab.me.hosts.ssh("web", f"rm -f {HOME}/job.log; systemctl restart {PRODUCTION.web_unit}")
+        lab.me.hosts.ssh("fra", f"rm -f {HOME}/job.log")
+        until_blocking(lab.list_served, "the restarted image serves", PATIENCE_S, equals={"one"})
+        until_blocking(lambda: lab.read_notes("job"), "a job has run in the image", PATIENCE_S, equals={"one"})
+        assert lab.deploy(make_image("two")).status == 0
+        assert lab.list_served() == {"two"}
+        assert "1234 /home/shop" in lab.run("echo $(id -u) $HOME").out
+        lab.me.does("rollback")
+        assert lab.list_served() == {"one"}
+        assert lab.run("cat about; exit 7").status == 7
