@@ -110,6 +110,9 @@ missing_images() {
     command -v skopeo >/dev/null || echo skopeo
     command -v podman >/dev/null || echo podman
     command -v runc >/dev/null || echo runc
+    command -v crun >/dev/null || echo crun
+    command -v catatonit >/dev/null || echo catatonit
+    [ -e /usr/share/doc/netavark ] || echo netavark
     command -v docker-registry >/dev/null || echo docker-registry
     command -v zstd >/dev/null || echo zstd
     [ -e /usr/share/doc/busybox-static ] || echo busybox-static

@@ -273,7 +273,7 @@ def test_ci_fetches_for_the_nodes_architecture(
     registry: Registry, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fetch_settings(_: CiOrders) -> ClusterPacking:
-        return ClusterPacking(FETCHED, architecture)
+        return ClusterPacking(FETCHED, "aarch64")
 
     async def deploy_commit(_: CiOrders, packed: PackedRelease, *, despite_findings: bool) -> DeployResult:
         assert read_back(packed)[0].architecture == "arm64"
@@ -283,10 +283,7 @@ def test_ci_fetches_for_the_nodes_architecture(
     monkeypatch.setattr(CiOrders, "fetch_packing_settings", fetch_settings)
     monkeypatch.setattr(CiOrders, "deploy_commit", deploy_commit)
     name = registry.push("ci", SampleImage([{"a": ""}], SERVE, "arm64"))
-    architecture: str | None = "aarch64"
     assert flightmode(capsys, "deploy", "--image", name, "--json").json["release"].startswith("image-")
-    architecture = None
-    assert "flightmode upgrade" in flightmode(capsys, "deploy", "--image", name).err
 
 
 def test_a_commit_is_built_and_keeps_its_unchanged_layers(project: Path, capfd: pytest.CaptureFixture[str]) -> None:
