@@ -169,6 +169,8 @@ async def test_only_reads_reuse_a_connection_and_none_is_left_behind(tmp_path: P
     async with start_site(tmp_path) as bed:
         app = bed.apps["web1"]
         await until(lambda: count_connections_of_two_reads(bed), "two reads share a connection", equals=1)
+        # HAProxy has made some of the earlier ones, before it saw the scheduler.
+        app.connections.clear()
         for _ in range(10):
             await bed.ask("web1")
             earlier = set(app.connections)
@@ -177,8 +179,8 @@ async def test_only_reads_reuse_a_connection_and_none_is_left_behind(tmp_path: P
         await bed.ask("web1")
 
         def list_states() -> list[str]:
-            ends = {connection.get_extra_info("peername") for connection in app.connections}
-            return [each.status for each in psutil.net_connections("tcp") if ends & {each.laddr, each.raddr}]
+            pairs = [{*map(connection.get_extra_info, ("peername", "sockname"))} for connection in app.connections]
+            return [socket.status for socket in psutil.net_connections("tcp") if {socket.laddr, socket.raddr} in pairs]
 
         # TIME_WAIT lasts 60 s.
         await until(list_states, "the kernel has forgotten the connections", within_s=30, equals=[])
