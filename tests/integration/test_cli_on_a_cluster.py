@@ -194,7 +194,9 @@ async def test_a_node_whose_address_was_edited_is_refused_before_anything_is_cha
 ) -> None:
     """Two machines of one name could both take writes."""
     key = asyncssh.generate_private_key("ssh-ed25519")
-    async with listen_for_ssh("0.0.0.0", 0, server_factory=Door, server_host_keys=[key]) as door:
+    # Each host is asked first which release it runs.  These have none.
+    options = {"server_factory": Door, "server_host_keys": [key], "process_factory": lambda process: process.exit(0)}
+    async with listen_for_ssh("0.0.0.0", 0, **options) as door:
         right = f"{person.toml.read_text()}\n[provision]\nssh_port = {door.get_port()}\n"
         fra = load_cluster_dir(person.toml).config.nodes["fra"].host
         moved = right.replace(f'"{fra}"', '"127.99.0.2"')
