@@ -11,7 +11,7 @@ from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
 from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.image_access import prepare_for_image, prepare_for_source
-from flightmode.parts.app.machines.sandbox import run_in_sandbox
+from flightmode.parts.app.machines.sandbox import render_migration_limits, run_in_sandbox
 from flightmode.parts.app.machines.steps import AppUnit, LockedStep, Release
 from flightmode.parts.app.machines.unit_scripts import check_health, list_app_units
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
@@ -66,10 +66,9 @@ class RestartUnit(LockedStep):
 
 
 def run_migration(config: Config, release: str, attempt: str) -> str:
-    """Run `app.migrate`.  libpq sends PGOPTIONS, and the proxy sets them on each server."""
+    """Run `app.migrate`."""
     at = config.app.instance
-    timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
-    script = sh(t"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout:raw}"
+    script = sh(t"""{render_migration_limits(config):raw}
 [ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" migrate {config.app.migrate}
 exec {wrap_command(config.app.migrate)}""")
     run = run_in_sandbox(config, at.migrate_unit, release, script, ["TimeoutStartSec=infinity"], ":")

@@ -3,6 +3,7 @@
     words              a program and its arguments
     command, migrate   one shell command
     python             the arguments for the image's Python, which runs without ENTRYPOINT
+    check              the same, but through the ENTRYPOINT
     build              one shell command without ENTRYPOINT, whose changes become part of the image
     store              a program of the machine, whose podman manages the store of images
 
@@ -38,6 +39,8 @@ WATCHER_NAME = "entrypoint-wait"
 """This process has that name until the ENTRYPOINT has started the command.  A deploy's health check looks for it."""
 ENTRYPOINT_S = 120.0
 """How long an ENTRYPOINT may take to start a migration, a job or `flightmode run`."""
+ENTRYPOINT_S_VARIABLE = "FLIGHTMODE_ENTRYPOINT_S"
+"""A deploy may allow more time with it, because the first start of a release may migrate."""
 SHELL_FILE = "shell"
 """A file in the release, with the path of the image's shell.  It is empty if there is none."""
 _COMPLAIN_S = 10.0
@@ -127,6 +130,7 @@ class Start:
     complaint: str = ""
     """What to print without that proof."""
     is_meant_to_end: bool = False
+    entrypoint_s: float = ENTRYPOINT_S
 
 
 @dataclass(frozen=True)
@@ -203,7 +207,7 @@ def plan_start(
     # Only the image's own shell knows a variable such as HOME, and it keeps a secret out of podman's arguments.
     needs_expansion = command != shlex.join(words)
     direct_start = Start([shell, "-c", f"exec {command}"] if shell and needs_expansion else words)
-    # An ENTRYPOINT may migrate the database, which must not happen before the release has passed its check.
+    # An ENTRYPOINT may migrate the database, so the release check decides whether to run it.
     if mode in ("build", "python") or not entrypoint or not words or words[: len(entrypoint)] == entrypoint:
         return direct_start
     if _ends_in_shell(entrypoint):
@@ -212,10 +216,11 @@ def plan_start(
         # Nothing could record the start, and such an ENTRYPOINT is no script that prepares anything.
         _say("the image's ENTRYPOINT is skipped, because it may be the web server.")
         return direct_start
+    entrypoint_s = float(variables.get(ENTRYPOINT_S_VARIABLE, ENTRYPOINT_S))
     complaint = (
         f'flightmode: the image\'s ENTRYPOINT has not started {words[0]!r}. A script must end with exec "$@". '
-        f"If the ENTRYPOINT is the web server, or its own work (such as a migration) takes over {ENTRYPOINT_S:.0f} s, "
-        f"write entrypoint = [] into [app.image], and "
+        f"If its migration takes over {entrypoint_s:.0f} s in a deploy, raise app.start_s. "
+        "If the ENTRYPOINT is the web server, write entrypoint = [] into [app.image], and "
         f"command = {json.dumps(shlex.join([*entrypoint, *image.get('cmd', ())]))} into [app]."
     )
     inline_script = ""
@@ -239,7 +244,7 @@ def plan_start(
     # A web server and a worker run until they are stopped.  Other commands are judged by their exit status.
     ends = mode != "command" or is_job
     recorder = (_RECORD_STATUS if ends else _RECORD_START).format(command=command, shared=_SHARED)
-    return Start([shell, f"{_SHARED}/start"], {"start": script, "command": recorder}, complaint, ends)
+    return Start([shell, f"{_SHARED}/start"], {"start": script, "command": recorder}, complaint, ends, entrypoint_s)
 
 
 def _match_own_verb(word: str) -> str:
@@ -252,7 +257,7 @@ def _find_command(mode: str, asked: list[str], variables: dict[str, str], shell:
     """Return the command's words, and the text from which the image's shell makes them."""
     if mode == "words":
         words = asked
-    elif mode == "python":
+    elif mode in ("python", "check"):
         words = [shell, "-c", _RUN_PYTHON, "python", *asked] if shell else ["python3", *asked]
     elif (plain_words := split_plain_command(asked[0], variables)) is not None:
         return plain_words, asked[0]
@@ -522,7 +527,7 @@ def _supervise(container: Container, start: Start, shared: Path) -> int:
         return container.wait()
     proof = shared / "started"
     Path("/proc/self/comm").write_text(WATCHER_NAME)
-    is_late = not container.await_file(proof, ENTRYPOINT_S if start.is_meant_to_end else _COMPLAIN_S)
+    is_late = not container.await_file(proof, start.entrypoint_s if start.is_meant_to_end else _COMPLAIN_S)
     if not os.path.lexists(proof):
         print(start.complaint, file=sys.stderr, flush=True)
     if is_late and start.is_meant_to_end:
@@ -542,7 +547,7 @@ def list_mounts(mode: str, asked: list[str], user: str, given: dict[str, str]) -
         # It may set setuid bits, which must stay inside the store.
         return []
     mounts = [f"/var/lib/{user}:/var/lib/{user}"]
-    if mode == "python":
+    if mode in ("python", "check"):
         mounts.append(f"{asked[0]}:{asked[0]}:ro")
     if runtime_dir := given.get("RUNTIME_DIRECTORY"):
         os.chmod(runtime_dir, 0o775)

@@ -11,6 +11,7 @@ from flightmode.model.app.app_paths import AppInstance
 from flightmode.parts.app.machines.image_access import list_container_properties
 from flightmode.parts.app.machines.provision.temporary_files import render_disk_tmp
 from flightmode.parts.app.machines.provision.units import render_sandbox
+from flightmode.parts.app.machines.run_image import ENTRYPOINT_S, ENTRYPOINT_S_VARIABLE
 from flightmode.program_files import render_program
 from flightmode.shell_template import sh
 
@@ -76,6 +77,18 @@ def join_with_release(instance: AppInstance, release: str, systemd_run: Sequence
     )
     start = [instance.run_script, f"{instance.releases_dir}/{release}", own_command, "own"]
     return sh(t"{list(systemd_run)} {options:raw} {start}")
+
+
+def compute_entrypoint_s(config: Config) -> float:
+    """Return how long an image's ENTRYPOINT may work before it starts a command of a deploy."""
+    return max(config.app.start_s, ENTRYPOINT_S)
+
+
+def render_migration_limits(config: Config) -> str:
+    """Export the limits of a command that may migrate.  The proxy sets libpq's PGOPTIONS on each server."""
+    timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
+    return f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout}"
+export {ENTRYPOINT_S_VARIABLE}={compute_entrypoint_s(config):g}"""
 
 
 def render_log_excerpt(log: str) -> str:

@@ -89,7 +89,14 @@ def test_podman_inherits_no_variable_of_the_image(tmp_path: Path, monkeypatch: p
         run_image.pass_variables({"PATH": value}, {"PATH": value}, podman_variables)
 
 
-def test_the_release_check_never_runs_the_entrypoint() -> None:
+def test_a_deploy_can_give_a_migrating_entrypoint_more_time(tmp_path: Path) -> None:
+    image = {"entrypoint": write_entrypoint(tmp_path, 'sleep 0.5; exec "$@"')}
+    variables = {**VARIABLES, run_image.ENTRYPOINT_S_VARIABLE: "60"}
+    arguments = list_arguments(image, "migrate", "echo migrating", variables=variables, within_s=0.1)
+    assert subprocess.check_output(arguments, text=True, timeout=30) == "migrating\n"
+
+
+def test_the_mode_python_never_runs_the_entrypoint() -> None:
     for entrypoint in (["/migrate-and-start.sh"], ["sh", "-c"], ["sh", "-c", "migrate; serve"]):
         start = run_image.plan_start("python", ["probe"], {"entrypoint": entrypoint}, VARIABLES, "/bin/sh")
         assert start == run_image.plan_start("python", ["probe"], {}, VARIABLES, "/bin/sh")
