@@ -172,6 +172,22 @@ def test_a_deep_tree_in_a_layer_is_deleted(machine: Machine) -> None:
     assert [*(machine.lib / "app/containers/layers").iterdir()] == []
 
 
+def test_a_container_starts_while_another_has_filled_the_layers(machine: Machine) -> None:
+    reserve = f"fallocate -l $1MiB $0.img; mkfs.ext4 -q -m 0 -E root_owner={FIRST_ID}:{FIRST_ID} $0.img; mkdir -p $2"
+    mount = f"{reserve}; mount -o loop $0.img $2; rmdir $2/lost+found"
+    for name, size_mb in (("layers", "32"), ("layers-spare", "8")):
+        words = [f"{ROOT}/{name}", size_mb, f"{ROOT}/containers/{name}"]
+        subprocess.run([*machine.enter(), "sh", "-ec", mount, *words], check=True)
+    machine.load("a")
+    with machine.start("a", "command", "cat /dev/zero > /app.log; wc -c < /app.log; exec sleep 60") as filler:
+        try:
+            assert filler.stdout is not None
+            assert int(filler.stdout.readline()) > 20 * 2**20
+            assert machine.run("a", "command", "echo written > /a; cat /a") == (0, "written\n")
+        finally:
+            filler.terminate()
+
+
 def test_a_shell_is_looked_for_inside_the_image(machine: Machine) -> None:
     links = {"usr/local/bin": Entry(kind=tarfile.SYMTYPE, target="/usr/bin")}
     machine.load("a", links)

@@ -13,6 +13,7 @@ from flightmode.model.hosts.durable_shell import render_durable_write, render_fl
 from flightmode.parts.app.machines import make_user_namespace, run_image
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
+from flightmode.provision.desired.systemd_units import quote_argument
 from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
 from flightmode.shell_template import sh
 
@@ -31,7 +32,7 @@ def render_run_image_program(at: AppInstance) -> str:
 
 def list_container_properties(at: AppInstance) -> list[str]:
     """Return the only [Service] lines in which an image's sandbox differs.  They are podman's, and not the image's."""
-    paths = f"-{at.containers_dir}/layers -{at.containers_dir}/hidden/proc"
+    paths = " ".join(f"-{at.containers_dir}/{name}" for name in ("layers", "layers-spare", "hidden/proc"))
     return ["RestrictNamespaces=user mnt pid ipc", f"ReadWritePaths={paths}"]
 
 
@@ -82,10 +83,10 @@ def prepare_for_image(at: AppInstance) -> str:
     with which the application would accept a connection.  It leaves out the web server's port, which the entry's
     firewall protects.  The staging site needs no rule, because its firewall closes the ports of any release.
     """
-    needs = [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
+    needs = [f"{relation}={at.containers_unit} {_name_repair_unit(at)}" for relation in ("Wants", "After")]
     drop_in = ["[Unit]", *needs, "[Service]", *list_container_properties(at)]
     content = sh(t"printf '%s\\n' {drop_in}")
-    lines = []
+    lines = [render_durable_write(sh(t"printf '%s\\n' {_render_repair_unit(at)}"), f"{UNITS}/{_name_repair_unit(at)}")]
     for path in list_drop_ins(at):
         lines += [f'mkdir -p "$(dirname {path})"', render_durable_write(content, path)]
     lines += [render_flush_directories(UNITS), "systemctl daemon-reload"]
@@ -106,11 +107,42 @@ def prepare_for_source(at: AppInstance) -> str:
     return f"if [ -e {first} ]; then {open_ports}rm -f {' '.join(others)} {first}; systemctl daemon-reload; fi"
 
 
+def render_repair_command(at: AppInstance) -> str:
+    """Return the commands that run `prepare_for_source` if a switch was interrupted, and the release is no image.
+
+    The link and the drop-ins can't change at once, and a source release refuses to start in an image's sandbox.
+    A switch that still runs has the lock.
+    """
+    return f"""set -e
+mkdir -p {at.deploy_dir}
+exec 9>{at.deploy_dir}/step
+flock -n 9 || exit 0
+release=$(readlink {at.current_link}) || exit 0
+[ -f "{at.images_dir}/${{release##*/}}" ] || {prepare_for_source(at)}"""
+
+
+def _name_repair_unit(at: AppInstance) -> str:
+    return f"sandbox-{at.user}.service"
+
+
+def _render_repair_unit(at: AppInstance) -> str:
+    """Root runs it before each start of a unit that has the drop-in.  It gets none of the application's variables."""
+    return f"""[Unit]
+Description=Flightmode: keeps an image's sandbox from a source release of {at.user}
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+LogLevelMax=notice
+SyslogLevel=warning
+ExecStart=/bin/sh -c {quote_argument(render_repair_command(at))}"""
+
+
 def render_removal(at: AppInstance) -> str:
     """Return the commands that remove all this and the images, when the application or the staging site has stopped."""
-    return f"""rm -f {" ".join(list_drop_ins(at))}
+    return f"""rm -f {" ".join(list_drop_ins(at))} {UNITS}/{_name_repair_unit(at)}
 [ ! -e {UNITS}/{at.containers_unit} ] || systemctl stop {at.containers_unit}
-for each in userns layers hidden/proc; do
+for each in userns layers layers-spare hidden/proc; do
     ! mountpoint -q {at.containers_dir}/$each || umount --lazy {at.containers_dir}/$each
 done
 for each in {at.images_dir}/*; do rm -f "{at.built_markers_dir}/${{each##*/}}"; done

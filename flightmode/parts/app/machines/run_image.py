@@ -322,13 +322,19 @@ def _read_machine_uid() -> int:
 
 @contextmanager
 def open_layer(layers: Path) -> Iterator[Path]:
-    """Make a directory for a writable layer, and delete those whose process has been killed.  A lock marks its use."""
+    """Make a directory for a writable layer, and delete those whose process has been killed.  A lock marks its use.
+
+    It goes to the spare file system if that has more room.  `layer_scan.py` reads the pid and the time in its name.
+    """
+    areas = sorted(layers.parent.glob(f"{layers.name}*"))
     with _lock(layers, fcntl.LOCK_EX):
-        for earlier in layers.iterdir():
+        for earlier in [each for area in areas for each in area.iterdir()]:
             with suppress(BlockingIOError, FileNotFoundError), _lock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB):
                 _delete_layer(earlier)
         try:
-            layer = Path(tempfile.mkdtemp(dir=layers))
+            layer = Path(
+                tempfile.mkdtemp(prefix=f"{os.getpid()}.{time.time():.0f}.", dir=max(areas, key=_measure_room))
+            )
         except OSError as failure:
             if failure.errno != errno.ENOSPC:
                 raise
@@ -340,6 +346,12 @@ def open_layer(layers: Path) -> Iterator[Path]:
     finally:
         _delete_layer(layer)
         os.close(held)
+
+
+def _measure_room(area: Path) -> int:
+    """Return the free bytes, or fewer if inodes would run out first."""
+    space = os.statvfs(area)
+    return min(space.f_bavail, space.f_favail * space.f_blocks // (space.f_files or 1)) * space.f_frsize
 
 
 def _delete_layer(layer: Path) -> None:

@@ -28,7 +28,8 @@ if [ -f "../../images/${PWD##*/}" ]; then
     # Flightmode 0.3 has unpacked such a release, and has left the program that runs it.
     [ ! -d rootfs ] || FLIGHTMODE_ENTER_IMAGE="${0%/*}/enter-image"
 else
-    ## A switch removes the drop-in for images just after it has changed the link, and may be interrupted in between.
+    ## For a moment in a switch, this release has the drop-in for images.  If the switch is interrupted there, the
+    ## unit's next start removes it (`render_repair_command` in ../image_access.py).
     if [ -e ../../containers/userns ] &&
         /usr/bin/nsenter --preserve-credentials --user=../../containers/userns /bin/true 2>/dev/null; then
         echo "flightmode: this release is no image, and does not start while its unit has an image's sandbox." >&2

@@ -14,7 +14,7 @@ from flightmode.model.app.image_release import ImageLayer, ImageRelease
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
 from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, steps
-from flightmode.parts.app.machines.image_access import list_drop_ins
+from flightmode.parts.app.machines.image_access import list_drop_ins, prepare_for_image, render_repair_command
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image, write_image_archive
 from flightmode.parts.app.release.check.check_release import describe_setup
@@ -229,6 +229,23 @@ def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypa
         ran = machine.sh("set -e\n" + switch_release(CONFIG, release))
         assert ran.status == 0, ran.err
         assert {file.exists() for file in files} == {release == "image"}
+
+
+@pytest.mark.parametrize(
+    ("current", "is_switching", "stays"), [("source", False, False), ("source", True, True), ("image", False, True)]
+)
+def test_a_start_after_an_interrupted_switch_takes_the_sandbox_of_images_from_a_source_release(
+    tmp_path: Path, current: str, is_switching: bool, stays: bool
+) -> None:
+    machine = Scratch(tmp_path)
+    store_image(machine, "image", b"base")
+    for program in ("systemctl", "nft"):
+        machine.program(f"bin/{program}", "#!/bin/sh")
+    link = f"ln -sfn {PRODUCTION.releases_dir}/{current} {PRODUCTION.current_link}"
+    assert machine.sh(f"set -e; {link}; mkdir -p {PRODUCTION.deploy_dir}\n{prepare_for_image(PRODUCTION)}").status == 0
+    lock = f"exec 8>{PRODUCTION.deploy_dir}/step; flock 8\n" if is_switching else ""
+    assert machine.sh(lock + render_repair_command(PRODUCTION)).status == 0
+    assert {Path(machine.moved(path)).exists() for path in list_drop_ins(PRODUCTION)} == {stays}
 
 
 def test_a_failed_load_and_pruning_both_free_the_store(tmp_path: Path) -> None:
