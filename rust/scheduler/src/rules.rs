@@ -10,6 +10,7 @@
 //!    request, a *canary*, still gets through (`learning.rs`).
 //! 5. A request that takes clearly longer than usual is *overdue* (`usual_time.rs`).  If that happens in most flows
 //!    (`congestion.rs`), and the load can be the cause (`throughput.rs`), the credit and the slots are cut (`limit.rs`).
+//! 6. If several quick pages hang together, each gets only about one request (`outage.rs`).
 //!
 //! Between flows this is fair queuing, and within a standing queue it is LIFO.  `tally.rs` counts for the report, and
 //! `tests/simulation/` runs these rules against generated sites.
@@ -21,6 +22,7 @@ mod fading_sum;
 mod flow;
 mod learning;
 mod limit;
+mod outage;
 mod pages;
 mod tally;
 mod throughput;
@@ -32,7 +34,6 @@ use std::net::IpAddr;
 use admission::Load;
 use clients::{Clients, name_client};
 use congestion::Congestion;
-
 use flow::{Credit, Flow, FlowKey};
 use limit::Limit;
 use pages::PageNames;
@@ -114,7 +115,6 @@ pub struct Scheduler {
     in_time_started_s: f64,
     /// The credit of all quick flows together.
     quick_credit: Credit,
-
     /// When a quick request last voted.
     canary_s: f64,
     /// When a slow request was last answered that nothing had held up.
@@ -149,7 +149,6 @@ impl Scheduler {
             throughput: Throughput::default(),
             in_time_started_s: 0.0,
             quick_credit: Credit::default(),
-
             canary_s: f64::NEG_INFINITY,
             slow_answered_s: f64::NEG_INFINITY,
             last_id: 0,

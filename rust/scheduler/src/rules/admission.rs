@@ -1,6 +1,7 @@
 //! Chooses the request that starts next, and raises the limit for those that wait.
 
 use super::flow::{Flow, FlowKey};
+use super::outage::Outage;
 use super::{Id, PATIENCE_S, Run, Scheduler, Verdict};
 
 /// A quick flow may run this many requests beyond its credit, so that a rare page never waits.
@@ -17,6 +18,8 @@ const SLOW_IN_CROWD: usize = 4;
 const TRICKLE_PER_S: f64 = 2.0;
 const QUIET_PER_S: f64 = 3.0;
 const FEW_WAITING: usize = 48;
+/// When their first requests have ended, the pages of an outage look like slow pages that need more slots.
+const OUTAGE_PAUSE_S: f64 = 300.0;
 
 /// What all running requests mean for the next start.
 #[derive(Clone, Copy, Default, Debug)]
@@ -32,6 +35,7 @@ pub struct Load {
     uncovered: usize,
     /// The work of the heaviest quick flow.
     most_work_s: f64,
+    outage: Option<Outage>,
 }
 
 impl Scheduler {
@@ -67,6 +71,7 @@ impl Scheduler {
                 load.most_work_s = load.most_work_s.max(flow.work_s());
             }
         }
+        load.outage = self.find_outage(now_s);
         load
     }
 
@@ -80,7 +85,10 @@ impl Scheduler {
 
     fn may_start(&self, now_s: f64, key: &FlowKey, flow: &Flow, load: Load) -> bool {
         let slots = self.limit.slots() + load.ending;
-        let is_stuck = flow.is_stuck(now_s);
+        let is_stuck = flow.stuck_since_s(now_s).is_some();
+        if load.outage.is_some_and(|outage| outage.holds_back(now_s, flow)) {
+            return false;
+        }
         if self.is_slow(now_s, flow) {
             // What a flow still holds from before a cut must not keep the others out.
             let used = load.slow - load.largest_slow.saturating_sub(slots);
@@ -147,6 +155,9 @@ impl Scheduler {
     /// or rare.
     pub(super) fn grow_limit(&mut self, now_s: f64, elapsed_s: f64) {
         let load = self.measure_load(now_s);
+        if load.outage.is_some_and(|outage| outage.is_lasting(now_s)) {
+            self.limit.pause(now_s, OUTAGE_PAUSE_S);
+        }
         if load.slow + load.uncovered < self.limit.slots() {
             return;
         }

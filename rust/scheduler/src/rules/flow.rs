@@ -70,7 +70,8 @@ pub struct Flow {
     pub departures: FadingSum,
     /// When the latest request started that was answered in time.
     pub in_time_started_s: f64,
-    was_quick: bool,
+    /// Whether it has ever been quick after more than a few answers.
+    pub was_quick: bool,
 }
 
 impl Flow {
@@ -130,18 +131,16 @@ impl Flow {
         self.usual_duration_s().unwrap_or(QUICK_S).max(now_s - newest_started_s)
     }
 
-    /// Whether its oldest request is overdue, and no later one has been answered in time.
-    pub fn is_stuck(&self, now_s: f64) -> bool {
-        self.running.values().next().is_some_and(|started_s| {
-            now_s - started_s > self.usual.overdue_after_s() && self.in_time_started_s <= *started_s
-        })
+    /// Returns when its oldest request started, if that is overdue and no later one has been answered in time.
+    pub fn stuck_since_s(&self, now_s: f64) -> Option<f64> {
+        let started_s = *self.running.values().next()?;
+        (now_s - started_s > self.usual.overdue_after_s() && self.in_time_started_s <= started_s).then_some(started_s)
     }
 
-    /// Whether its oldest request is long overdue, and only other flows have had a later one answered in time.
+    /// Whether it has been stuck for long, while another flow has had a later request answered in time.
     pub fn hangs(&self, now_s: f64, others_in_time_started_s: f64) -> bool {
-        self.running.values().next().is_some_and(|started_s| {
-            now_s - started_s > PATIENCE_S + self.usual.overdue_after_s()
-                && (self.in_time_started_s..others_in_time_started_s).contains(started_s)
+        self.stuck_since_s(now_s).is_some_and(|since_s| {
+            now_s - since_s > PATIENCE_S + self.usual.overdue_after_s() && since_s < others_in_time_started_s
         })
     }
 

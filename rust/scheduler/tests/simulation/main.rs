@@ -129,31 +129,52 @@ fn a_busy_page_that_begins_to_hang_leaves_threads_for_the_others() {
     );
 }
 
+/// Each page has `per_s` visitors.  After half a minute, all their requests take 25 s.
+fn outage(server: Server, pages: usize, per_s: f64) -> Case {
+    let mut site = small_shop(server);
+    let paths = ["/a", "/b", "/c", "/d", "/e", "/f", "/g", "/h", "/i", "/j", "/k", "/l"];
+    for (number, path) in paths[..pages].iter().enumerate() {
+        let before = Traffic {
+            until_s: 30.0,
+            ..visitors(path, 0.05, per_s)
+        };
+        let after = Traffic {
+            from_s: 30.0 + number as f64 / (pages as f64 * per_s),
+            patience_s: 10.0,
+            ..visitors(path, 25.0, per_s)
+        };
+        site.traffic.extend([before, after]);
+    }
+    Case {
+        name: format!("{pages} pages hang, each with {per_s} visitors a second"),
+        site,
+        figure: Figure::Ordinary,
+    }
+}
+
 #[test]
 fn several_pages_that_hang_together_leave_threads_for_the_others() {
-    let hang = |server| {
-        let mut site = small_shop(server);
-        for path in ["/a", "/b", "/c", "/d", "/e", "/f"] {
-            let before = Traffic {
-                until_s: TROUBLE_S,
-                ..visitors(path, 0.05, 2.0)
-            };
-            site.traffic.extend([
-                before,
-                Traffic {
-                    from_s: TROUBLE_S,
-                    ..visitors(path, 25.0, 2.0)
-                },
-            ]);
-        }
+    let small = [(3, 0.5), (3, 10.0), (6, 2.0)].map(|(pages, per_s)| outage(POOLED, pages, per_s));
+    let large = [outage(THREADED, 12, 2.0), outage(GUNICORN, 6, 10.0)];
+    check(0.99, small.into_iter().chain(large));
+}
+
+#[test]
+fn requests_that_take_long_by_chance_are_no_outage() {
+    let uneven = |(per_s, slow_per_s, slow_s)| {
+        let mut site = small_shop(ASYNC);
+        site.traffic.push(visitors("/{letter}/page", 0.05, per_s));
+        site.traffic.push(visitors("/{letter}/page", slow_s, slow_per_s));
         Case {
-            name: "six pages hang".into(),
+            name: format!("{slow_per_s} of {per_s} requests take {slow_s} s"),
             site,
-            figure: Figure::Ordinary,
+            figure: Figure::Rise,
         }
     };
-    // Each page gets a request or two through before it is seen to hang.
-    check(0.8, [THREADED, POOLED].map(hang));
+    check(
+        0.98,
+        [(50.0, 5.0, 2.0), (200.0, 4.0, 3.0), (10.0, 1.0, 10.0)].map(uneven),
+    );
 }
 
 #[test]
