@@ -43,4 +43,4 @@ class SchedulerReport:
     page: HeavyTraffic | None = None
     client: HeavyTraffic | None = None
     strained_s: float = 0.0
-    """For how long each report has shown a queue and many hurt requests.  The controller adds this."""
+    """For how long each report has shown many hurt requests.  The controller adds this."""

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.model.web.scheduler_report import HeavyTraffic, SchedulerReport
-from flightmode.parts.entry.haproxy.rules.overload import is_calm, is_strained
+from flightmode.parts.entry.haproxy.rules.overload import is_calm
 
 _SAMPLES_EVERY_S: Final = 60.0
 _SAMPLES: Final = 24 * 60
@@ -27,7 +27,7 @@ class LoadHistory:
 
     def add_report(self, report: SchedulerReport, now_s: float) -> SchedulerReport:
         """Return the report with `strained_s` and `is_usual`."""
-        if not is_strained(report):
+        if is_calm(report):
             self._strained_since_s = None
         elif self._strained_since_s is None:
             self._strained_since_s = now_s

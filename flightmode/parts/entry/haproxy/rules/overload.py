@@ -1,8 +1,8 @@
 """Judges a scheduler's report: are customers hurt, and what is the cause?  Pure.
 
 A *flood* is traffic that does not come from customers.  A flood comes from one client or asks for one page.  But one
-address may
-be an office or a CDN, and one page may be the main page or the checkout.  So it takes more evidence than a large share.
+address may be an office or a CDN, and one page may be the main page or the checkout.  So it takes more evidence than a
+large share.
 """
 
 from collections.abc import Iterator
@@ -58,7 +58,7 @@ class _Group:
 
 def judge_overload(report: SchedulerReport) -> Overload | None:
     """Return the overload, or None if there is none worth a message."""
-    if not is_strained(report):
+    if is_calm(report) or not (has_long_queue(report) or report.strained_s >= _LASTING_S):
         return None
     suspects = list(_list_suspects(report))
     for cause, heavy in suspects:
@@ -72,9 +72,9 @@ def judge_overload(report: SchedulerReport) -> Overload | None:
     return None
 
 
-def is_strained(report: SchedulerReport) -> bool:
-    """Whether requests had to wait for much of the minute, and more than a few were hurt."""
-    return report.queued_s >= _QUEUED_S and not is_calm(report)
+def has_long_queue(report: SchedulerReport) -> bool:
+    """Whether requests had to wait for much of the minute.  Otherwise late ones were late inside the application."""
+    return report.queued_s >= _QUEUED_S
 
 
 def is_calm(report: SchedulerReport) -> bool:

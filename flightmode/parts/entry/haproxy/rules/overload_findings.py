@@ -15,7 +15,7 @@ from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding
 from flightmode.model.text.plural import format_count
 from flightmode.model.web.scheduler_report import SchedulerReport
-from flightmode.parts.entry.haproxy.rules.overload import Cause, judge_overload
+from flightmode.parts.entry.haproxy.rules.overload import Cause, has_long_queue, judge_overload
 from flightmode.parts.entry.state.rules.site_facts import SiteFacts, site_facts_of
 
 _HEAVY_PERCENT: Final = 33
@@ -46,11 +46,12 @@ def check_overload(facts: HealthFacts) -> Iterator[Finding]:
     for machine, report in _list_scheduler_reports(entry):
         overload = judge_overload(report)
         if overload is not None and not overload.is_absorbed:
-            sentences = (
+            sentences = [
                 f"the application on {machine} is overloaded: {_describe_harm(report)}",
                 _describe_cause(facts, report, overload.cause),
-                f"Its measured capacity is {_describe_capacity(report)}",
-            )
+            ]
+            if has_long_queue(report):
+                sentences.append(f"Its measured capacity is {_describe_capacity(report)}")
             yield entry_lacks.AppOverloaded.build_finding(". ".join(sentences), machine)
 
 
@@ -69,6 +70,8 @@ def _describe_cause(facts: HealthFacts, report: SchedulerReport, cause: Cause) -
         return _CAUSES[cause]
     if facts.evidence.causes.found or any(finding.hurts for finding in check_proxy_reports(facts.evidence)):
         return "It waits for the database"
+    if not has_long_queue(report):
+        return "It answers slowly, although few requests wait"
     if not report.waiting:
         return "No request waits at the moment"
     return _CAUSES[cause] if report.answers_per_s else "It hangs, and answers nothing"

@@ -45,6 +45,7 @@ CASES: dict[str, tuple[SchedulerReport, Overload | None]] = {
         replace(BUSY, hurt=60, page=HeavyTraffic("POST /ask", 200, 95, hurt=60), strained_s=0.0),
         None,
     ),
+    "late requests without a queue": (replace(CALM, late=2000, hurt=2000, strained_s=90.0), harm(Cause.GROWTH)),
     "a crowd": (CROWD, harm(Cause.GROWTH)),
     "a small crowd that stays": (replace(BUSY, hurt=800, strained_s=90.0), harm(Cause.GROWTH)),
     "a crowd, of which the busiest page waits": (
@@ -145,6 +146,7 @@ def test_growth_is_not_blamed_while_the_database_holds_requests_up(has_lock: boo
     [
         (replace(CROWD, answers_per_s=0.0), "It hangs"),
         (replace(CROWD, waiting=0, strained_s=200.0), "No request waits"),
+        (replace(CROWD, queued_s=0.0, answers_per_s=0.0, strained_s=200.0), "It answers slowly"),
     ],
 )
 def test_growth_is_not_blamed_for_a_stall(report: SchedulerReport, cause: str) -> None:
@@ -181,7 +183,7 @@ def test_only_calm_minutes_make_a_page_usual() -> None:
 
 def test_a_strain_lasts_until_a_report_shows_none() -> None:
     history = LoadHistory()
-    reports = (CALM, CROWD, CROWD, BUSY, CROWD)
+    reports = (CALM, CROWD, replace(CROWD, queued_s=0.0), BUSY, CROWD)
     lasted_s = [history.add_report(report, 50.0 * number).strained_s for number, report in enumerate(reports)]
     assert lasted_s == [0, 0, 50, 0, 0]
 
