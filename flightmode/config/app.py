@@ -45,8 +45,8 @@ class Image(Section):
     )
     disposable_volumes: tuple[Line, ...] = Field(
         default=(),
-        description='The paths of the image\'s VOLUMEs whose files may be lost at any time, like `["/var/cache/app"]`. '
-        "`deploy` refuses an image with another VOLUME. Default: none.",
+        description='The paths in the container whose files may be lost at any time, like `["/app/thumbnails"]`. '
+        "`deploy` refuses an image with another VOLUME, and stops before it discards other files. Default: none.",
     )
 
 

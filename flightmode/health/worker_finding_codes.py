@@ -94,5 +94,19 @@ class TasksWait(Shortfall):
     hint = "flightmode explain FM883"
 
 
+class FilesInLayer(Shortfall):
+    """The application keeps files in its container, and its next restart discards them."""
+
+    code = "FM886"
+    hint = "flightmode explain FM886"
+
+
+class LayersFill(Shortfall):
+    """The space for the containers' files is nearly full, or a container that had filled it was restarted."""
+
+    code = "FM887"
+    hint = "flightmode explain FM887"
+
+
 WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere, WorkerStalled))
 """The alarms about background work.  They say nothing about the next failover."""

@@ -17,10 +17,10 @@ from pathlib import Path
 MOST_ENTRIES = 20_000
 _MOST_IN_A_DIRECTORY = 2_000
 _SQLITE = b"SQLite format 3\0"
-_NO_DATA_BELOW = re.compile(
+NO_DATA_BELOW = re.compile(
     r"(.*[._-])?caches?([._-].*)?|\.?te?mp|logs?|run|sessions?|node_modules|nltk_data|\.pki", re.I
 )
-_NO_DATA = re.compile(
+NO_DATA = re.compile(
     r".*\.(pid|lock|sock|log(\.[\d-]+)?(\.gz)?|te?mp|pyc|djcache|cache)|.*-(wal|shm|journal)"
     r"|.*celerybeat.*|(.*beat[._-]?)?schedule(\.(db|dat|dir|bak))?|cache\.(db|sqlite3?)",
     re.I,
@@ -80,9 +80,9 @@ def _list_files(home: Path, left: int, scan: Scan) -> Iterator[Path]:
         scan.is_partial |= len(entries) == most
         for each in entries:
             if each.is_dir(follow_symlinks=False):
-                if each.name != "__pycache__" and not _NO_DATA_BELOW.fullmatch(each.name):
+                if each.name != "__pycache__" and not NO_DATA_BELOW.fullmatch(each.name):
                     waiting.append(Path(each))
-            elif each.is_file(follow_symlinks=False) and not _NO_DATA.fullmatch(each.name):
+            elif each.is_file(follow_symlinks=False) and not NO_DATA.fullmatch(each.name):
                 yield Path(each)
     scan.is_partial |= bool(waiting)
 

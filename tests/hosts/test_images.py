@@ -3,6 +3,7 @@
 In each test, a step starts from the state that the previous step left.  The image has only BusyBox.
 """
 
+import json
 import os
 import shutil
 import socket
@@ -18,7 +19,9 @@ import tomlkit
 
 from flightmode.errors import ReleaseMisconfigured
 from flightmode.model.app.app_paths import HOME, PRODUCTION, STAGING
+from flightmode.model.app.app_report import LAYERS_RESULT, LAYERS_TIMER, LAYERS_UNIT
 from flightmode.model.web.nginx_paths import SERVED, STATIC
+from flightmode.parts.app.machines.image_access import list_drop_ins, prepare_for_image
 from flightmode.pki import write_private
 from hosts.prebuilt import copy_new_release, reuse_old_release
 from tests.hosts.all_is_lost_setup import STORAGE, backs_up, knows_storage
@@ -236,11 +239,23 @@ def staging_runs_an_image(lab: ImageLab) -> None:
     assert lab.list_served() == {"two"}
 
 
+def files_in_a_layer_are_named(lab: ImageLab) -> None:
+    """The web server has run for longer than `app.start_s`.  The next step's rollback discards the file."""
+    hosts = lab.me.hosts
+    hosts.ssh("web", f"systemctl is-active {LAYERS_TIMER} && mountpoint {PRODUCTION.containers_dir}/layers-spare")
+    scan = f"systemctl start {LAYERS_UNIT} && cat {LAYERS_RESULT}"
+    assert json.loads(hosts.ssh("web", scan))["files"] == []
+    pid = f"$(systemctl show --value --property=MainPID {PRODUCTION.web_unit})"
+    enter = f"cd {PRODUCTION.containers_dir}/layers*/{pid}.*/overlay/*/diff"
+    hosts.until_true("web", f"{enter} && mkdir -p media && echo 1 > media/a.jpg && {scan} | grep /media", within_s=90)
+    lab.me.until(lambda status: "FM886" in {each["code"] for each in status["findings"]}, "FM886", 60)
+
+
 def nothing_needs_the_registry_again(lab: ImageLab) -> None:
     shutil.rmtree(lab.registry.directory / "data")
     lab.me.hosts.ssh("ams", "rm -rf /var/lib/flightmode/release-archives")
     lab.me.hosts.ssh("fra", "rm -rf /var/lib/flightmode/release-archives")
-    lab.me.does("rollback")
+    assert "/media" in lab.me.does("rollback").out
     assert lab.list_served() == {"one"}
     erase = f"cd {PRODUCTION.root} && rm -r current built images chunks archives releases/*"
     lab.me.hosts.ssh("web", f"systemctl stop {PRODUCTION.web_unit}; {erase}")
@@ -252,6 +267,11 @@ def nothing_needs_the_registry_again(lab: ImageLab) -> None:
     assert lab.list_served() == {"source"}
     shown = lab.me.hosts.ssh("web", f"systemctl show --property=RestrictNamespaces {PRODUCTION.web_unit}")
     assert shown.strip() == "RestrictNamespaces=yes"
+    lab.me.hosts.ssh("web", f"! systemctl is-active {LAYERS_TIMER}")
+    # As after a crash in the middle of that switch.
+    lab.me.hosts.ssh("web", f"set -e\n{prepare_for_image(PRODUCTION)}\nsystemctl restart {PRODUCTION.web_unit}")
+    lab.me.hosts.ssh("web", f"test ! -e {list_drop_ins(PRODUCTION)[0]}")
+    until_blocking(lab.list_served, "the source release serves again", PATIENCE_S, equals={"source"})
 
 
 def a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab: ImageLab) -> None:
@@ -283,6 +303,7 @@ def test_images_run_beside_source_releases() -> None:
             unfit_images_reach_no_customer(lab)
         a_start_script_runs_as_written(lab)
         staging_runs_an_image(lab)
+        files_in_a_layer_are_named(lab)
         nothing_needs_the_registry_again(lab)
         a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab)
 

@@ -1,9 +1,10 @@
-"""`run-image` and `load_image.py` with this computer's podman, in a mount namespace whose /var/lib is the test's.
+"""`run-image`, `load_image.py` and `layer_scan.py` with this computer's podman, and a /var/lib that is the test's.
 
 There is no systemd here, and so no sandbox.  tests/hosts/test_images.py has that.
 """
 
 import hashlib
+import inspect
 import json
 import os
 import platform
@@ -12,21 +13,29 @@ import signal
 import subprocess
 import sys
 import tarfile
+import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from flightmode.config import parse_config
+from flightmode.machine import layer_scan
+from flightmode.model.app.app_report import LayersReport
 from flightmode.model.app.image_release import ARCHITECTURES
 from flightmode.parts.app.machines import make_user_namespace
 from flightmode.parts.app.machines.image_access import render_run_image_program
 from flightmode.parts.app.release.image import load_image
 from flightmode.parts.app.workers import worker_processes
+from flightmode.parts.app.workers.provision.monitoring import build_layer_scan_argv, build_layer_scan_settings
+from flightmode.parts.app.workers.rules.layers import parse_layer_scan
 from flightmode.remote.system_python import module_source_argv
 from tests.images import Entry, Files, list_busybox_files, write_tar
+from tests.unit.provision.plan_setup import TEXT
 
 pytestmark = [
     pytest.mark.slow,
@@ -172,12 +181,16 @@ def test_a_deep_tree_in_a_layer_is_deleted(machine: Machine) -> None:
     assert [*(machine.lib / "app/containers/layers").iterdir()] == []
 
 
-def test_a_container_starts_while_another_has_filled_the_layers(machine: Machine) -> None:
+def mount_layers(machine: Machine) -> None:
     reserve = f"fallocate -l $1MiB $0.img; mkfs.ext4 -q -m 0 -E root_owner={FIRST_ID}:{FIRST_ID} $0.img; mkdir -p $2"
     mount = f"{reserve}; mount -o loop $0.img $2; rmdir $2/lost+found"
     for name, size_mb in (("layers", "32"), ("layers-spare", "8")):
         words = [f"{ROOT}/{name}", size_mb, f"{ROOT}/containers/{name}"]
         subprocess.run([*machine.enter(), "sh", "-ec", mount, *words], check=True)
+
+
+def test_a_container_starts_while_another_has_filled_the_layers(machine: Machine) -> None:
+    mount_layers(machine)
     machine.load("a")
     with machine.start("a", "command", "cat /dev/zero > /app.log; wc -c < /app.log; exec sleep 60") as filler:
         try:
@@ -186,6 +199,64 @@ def test_a_container_starts_while_another_has_filled_the_layers(machine: Machine
             assert machine.run("a", "command", "echo written > /a; cat /a") == (0, "written\n")
         finally:
             filler.terminate()
+
+
+FILLS = "mkdir -p /app; cat /dev/zero > /app/debug.log"
+
+
+@contextmanager
+def run_web_server(machine: Machine, script: str) -> Iterator[subprocess.Popen[str]]:
+    """There is no systemd, so a file is mounted over the one that names the process's unit."""
+    (machine.lib / "cgroup").write_text("0::/system.slice/flightmode-app.service\n")
+    with machine.start("a", "command", f"{script}; echo ready; exec sleep 60") as server:
+        try:
+            assert server.stdout is not None
+            assert server.stdout.readline() == "ready\n"
+            bind = ["mount", "--bind", "/var/lib/cgroup", f"/proc/{server.pid}/cgroup"]
+            subprocess.run([*machine.enter(), *bind], check=True)
+            yield server
+        finally:
+            server.terminate()
+
+
+def scan(machine: Machine, start_s: float = -1.0) -> LayersReport:
+    (machine.lib / "scan-layers").write_text(inspect.getsource(layer_scan))
+    places = {"containers_dir": f"{ROOT}/containers", "result_file": "/var/lib/nobody/scan.json"}
+    settings = replace(build_layer_scan_settings(parse_config(TEXT)), start_s=start_s, **places)
+    as_app = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"]
+    subprocess.run([*machine.enter(), *as_app, *build_layer_scan_argv("/var/lib/scan-layers", settings)], check=True)
+    text = (machine.lib / "nobody/scan.json").read_text()
+    report = parse_layer_scan(text, time.clock_gettime(time.CLOCK_BOOTTIME), lambda _: True)
+    assert report is not None, json.loads(text)
+    return report
+
+
+def test_private_files_and_volumes_are_named_but_not_what_the_start_wrote(machine: Machine) -> None:
+    mount_layers(machine)
+    machine.load("a", volumes=["/data"])
+    script = "mkdir -m 700 /media; echo 1 > /media/a; chown -R 1234:1234 /media; echo 1 > /data/b; echo 1 > /data/c"
+    with run_web_server(machine, script):
+        assert scan(machine, start_s=60.0) == LayersReport()
+        (layer,) = scan(machine).files
+    assert (layer.unit, layer.files.count, layer.files.example) == ("flightmode-app.service", 3, "/data")
+    assert scan(machine) == LayersReport()
+
+
+def test_a_container_that_fills_the_layers_is_restarted_once_but_never_with_data(machine: Machine) -> None:
+    mount_layers(machine)
+    machine.load("a")
+    with run_web_server(machine, f"echo 1 > /report.csv; {FILLS}"):
+        report = scan(machine)
+        assert report.full is not None
+        assert (report.full.used_percent > 95, report.full.path, report.restarted) == (True, "/app/debug.log", None)
+    with run_web_server(machine, FILLS) as server:
+        assert scan(machine, start_s=60.0).restarted is None
+        assert scan(machine).restarted is not None
+        server.wait(timeout=20)
+    assert scan(machine).full is None
+    with run_web_server(machine, FILLS) as server:
+        assert scan(machine).full is not None
+        assert json.loads((machine.lib / "nobody/scan.json").read_text())["restart"]["pid"] != server.pid
 
 
 def test_a_shell_is_looked_for_inside_the_image(machine: Machine) -> None:

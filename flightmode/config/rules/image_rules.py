@@ -34,7 +34,7 @@ def find_image_problems(app: Application) -> Iterator[ConfigProblem]:
         yield ConfigProblem("app.image.entrypoint", "begins with a blank word: write [] to remove the ENTRYPOINT")
     for index, path in enumerate(app.image.disposable_volumes):
         if not path.startswith("/"):
-            text = f'found "{path}", must be the absolute path of a VOLUME, like "/var/cache/app"'
+            text = f'found "{path}", must be an absolute path in the container, like "/var/cache/app"'
             yield ConfigProblem(f"app.image.disposable_volumes.{index}", text)
     yield from _check_build(app.image)
 

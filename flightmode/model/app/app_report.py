@@ -38,6 +38,11 @@ RUNNER_REFUSES: Final = f"{app_paths.DIRECTORY}/revoked-certificates"
 SCAN_RUNTIME: Final = "flightmode-app-files"
 """Below /run.  It holds the result of the last scan of the application's home."""
 SCAN: Final = "scan.json"
+LAYERS_UNIT: Final = "flightmode-layers.service"
+LAYERS_TIMER: Final = "flightmode-layers.timer"
+LAYERS_RUNTIME: Final = "flightmode-app-layers"
+LAYERS_RESULT: Final = f"/run/{LAYERS_RUNTIME}/{SCAN}"
+"""The result of the last scan of the containers' writable layers."""
 STALL_UNIT: Final = "flightmode-stall-guard.service"
 STALL_RUNTIME: Final = "flightmode-stall-guard"
 """Below /run.  It holds the result of the last look for stalled workers."""
@@ -93,7 +98,7 @@ class WorkerReport:
 
 @dataclass(frozen=True, slots=True)
 class LocalFiles:
-    """The files in the application's home that look like data."""
+    """The files in the application's home, or in a container's layer, that look like data."""
 
     count: int = 0
     size_bytes: int = 0
@@ -102,6 +107,34 @@ class LocalFiles:
     has_sqlite: bool = False
     is_partial: bool = False
     """Whether the scan has left something out."""
+
+
+@dataclass(frozen=True, slots=True)
+class LayerFiles:
+    """The files that the next restart of a unit discards."""
+
+    unit: str
+    files: LocalFiles
+
+
+@dataclass(frozen=True, slots=True)
+class FullLayers:
+    """A file system of layers that is nearly full, and the container that has the most there."""
+
+    used_percent: int
+    unit: str
+    path: str
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class LayersReport:
+    """The writable layers of a machine's containers."""
+
+    files: tuple[LayerFiles, ...] = ()
+    full: FullLayers | None = None
+    restarted: FullLayers | None = None
+    """The state for which a container was restarted a short while ago."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +152,8 @@ class AppReport:
     """Whether the web server has hung and was restarted a short while ago."""
     is_held: bool = False
     """Whether its workers and jobs wait, because it has booted and may lack the wanted release."""
+    layers: LayersReport | None = None
+    """None: there is no recent scan, as on a machine that runs no image."""
 
 
 def remove_beat_schedule(command: str) -> str:

@@ -9,7 +9,7 @@ from flightmode.api.routes.build_status_response import encode_status, redact_st
 from flightmode.cli.output import render_status
 from flightmode.cli.terminal import out
 from flightmode.health.finding import Finding
-from flightmode.model.app.app_report import AppReport, LocalFiles, WorkerReport
+from flightmode.model.app.app_report import AppReport, FullLayers, LayerFiles, LayersReport, LocalFiles, WorkerReport
 from flightmode.model.app.releases import OrderKind, OrderRequest, ReleaseOrder, ReleasesRecord
 from flightmode.model.monitoring.status import Status
 from flightmode.parts.dashboard.api.render import render_template
@@ -19,7 +19,7 @@ WITHOUT_LEASE = replace(HOLDER, workers=(HOLDER.workers[0], WorkerReport("beat",
 
 
 def list_codes(status: Status) -> list[str]:
-    ours = (each for each in status.findings if "FM846" <= each.code <= "FM852")
+    ours = (each for each in status.findings if "FM846" <= each.code <= "FM852" or each.code in ("FM886", "FM887"))
     return [f"{each.level} {each.code} {each.node}" for each in ours]
 
 
@@ -48,6 +48,14 @@ def list_codes(status: Status) -> list[str]:
         (HOLDER, make_report("dreaming"), ["warning FM849 fra"]),
         (HOLDER, make_report(why="was killed"), ["warning FM850 fra"]),
         (HOLDER, replace(make_report(), files=LocalFiles(3, 9, "/m")), ["warning FM851 fra"]),
+        (HOLDER, replace(make_report(), layers=LayersReport()), []),
+        (HOLDER, replace(make_report(), layers=LayersReport((LayerFiles("a", LocalFiles(3)),))), ["warning FM886 fra"]),
+        (HOLDER, replace(make_report(), layers=LayersReport(full=FullLayers(81, "a", "/b", 9))), ["warning FM887 fra"]),
+        (
+            HOLDER,
+            replace(make_report(), layers=LayersReport(restarted=FullLayers(99, "a", "/b", 9))),
+            ["warning FM887 fra"],
+        ),
     ],
 )
 def test_status_names_each_trouble(ams: AppReport, fra: AppReport | None, expected: list[str]) -> None:

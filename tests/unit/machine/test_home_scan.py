@@ -4,14 +4,7 @@ import os
 from pathlib import Path
 
 from flightmode.machine.home_scan import Scan, scan_home
-
-SQLITE = b"SQLite format 3\0"
-
-
-def write_files(home: Path, content: bytes, *names: str) -> None:
-    for name in names:
-        (home / name).parent.mkdir(parents=True, exist_ok=True)
-        (home / name).write_bytes(content)
+from tests.unit.machine.scan_setup import SQLITE, write_files
 
 
 def test_caches_sockets_logs_and_schedules_are_no_data(tmp_path: Path) -> None:

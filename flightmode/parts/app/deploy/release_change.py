@@ -15,6 +15,7 @@ from flightmode.operations.clients.submit_and_await_request import operator_clie
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import DeployTraffic
+from flightmode.parts.app.deploy.layer_files import name_layer_files
 from flightmode.parts.app.deploy.owner_files import warn_of_pending_settings
 from flightmode.parts.app.deploy.rollout import DeployRollout, Judge
 from flightmode.parts.app.deploy.rules import next_step
@@ -103,8 +104,10 @@ class ReleaseChange:
         self._refuse_unprovisioned_machines()
         if files := self.read_owner_files():
             await warn_of_pending_settings(machines, files)
-        if any(machine.current != release for machine in machines.present):
+        if changing := [machine.name for machine in machines.present if machine.current != release]:
             await self.traffic.refuse_needless_downtime()
+            # An interrupted change has left the machines with different releases, and must be able to end.
+            await name_layer_files(machines, changing, may_stop=rollout.stops_at_findings and not before.target)
         if before.target:
             action = "Continuing" if before.target == release else "Giving up"
             machines.report(f"{action} the interrupted change to {before.target}.")

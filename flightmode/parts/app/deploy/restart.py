@@ -7,6 +7,7 @@ from flightmode.errors import ReleaseUnhealthy, RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.drains import DeployTraffic, open_traffic
+from flightmode.parts.app.deploy.layer_files import name_layer_files
 from flightmode.parts.app.deploy.rules.next_step import sort_idle_first
 from flightmode.parts.app.deploy.steps import RestartUnit
 from flightmode.parts.app.machines import steps
@@ -43,6 +44,7 @@ async def restart_drained(
             await act()
             return
         machines.refuse_disputed_record()
+        await name_layer_files(machines, [machine])
         # A machine that was left out of a deploy must stay drained until it has caught up.
         is_behind = current != machines.record.good and machine in machines.record.drained
         # A new machine without a release can't take the customers over.
@@ -64,6 +66,7 @@ async def restart_everywhere(machines: DeployMachines, traffic: DeployTraffic, u
     names = [machine.name for machine in machines.present if machine.current and machine.current == record.good]
     if not names:
         raise RequestWrong("no machine that answers has the current release", hint="flightmode status")
+    await name_layer_files(machines, names, unit=unit)
     check = steps.CheckHealth(0.0, is_steady=False, units=())
     problems = await try_on_each(names, lambda name: machines.run_checked_step(name, check))
     is_web = unit == machines.instance.web_unit

@@ -262,6 +262,7 @@ class DeployMachines:
                 migrated=facts.get("migrated", ""),
                 has_workers="workers" in facts,
                 is_paused=facts.get("workers") == "paused",
+                has_layers="layers" in facts,
             )
             if re.fullmatch("[0-9]{1,11}", facts.get("now", "")) is None:
                 raise DeployUnfinished(f"{name} can't be inspected: its answer does not tell the time")

@@ -8,7 +8,7 @@ import inspect
 from typing import Final
 
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
-from flightmode.model.app.app_report import STALL_UNIT
+from flightmode.model.app.app_report import LAYERS_TIMER, STALL_UNIT
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
 from flightmode.parts.app.machines import make_user_namespace, run_image
 from flightmode.program_files import render_program
@@ -84,6 +84,8 @@ def prepare_for_image(at: AppInstance) -> str:
     firewall protects.  The staging site needs no rule, because its firewall closes the ports of any release.
     """
     needs = [f"{relation}={at.containers_unit} {_name_repair_unit(at)}" for relation in ("Wants", "After")]
+    if at == PRODUCTION:
+        needs.append(f"Wants={LAYERS_TIMER}")
     drop_in = ["[Unit]", *needs, "[Service]", *list_container_properties(at)]
     content = sh(t"printf '%s\\n' {drop_in}")
     lines = [render_durable_write(sh(t"printf '%s\\n' {_render_repair_unit(at)}"), f"{UNITS}/{_name_repair_unit(at)}")]
@@ -104,7 +106,9 @@ def prepare_for_source(at: AppInstance) -> str:
     """
     first, *others = list_drop_ins(at)
     open_ports = f"rm -f {IMAGE_RULES}; nft -f {FIREWALL_RULES}; " if at == PRODUCTION else ""
-    return f"if [ -e {first} ]; then {open_ports}rm -f {' '.join(others)} {first}; systemctl daemon-reload; fi"
+    remove_drop_ins = f"rm -f {' '.join(others)} {first}; systemctl daemon-reload"
+    stop_scans = f"systemctl stop --no-block {LAYERS_TIMER} 2>/dev/null || :; " if at == PRODUCTION else ""
+    return f"if [ -e {first} ]; then {open_ports}{stop_scans}{remove_drop_ins}; fi"
 
 
 def render_repair_command(at: AppInstance) -> str:

@@ -6,6 +6,7 @@ for each in @at.built_markers_dir@/*; do
     [ ! -f "$each" ] || [ ! -d "@at.releases_dir:raw@/${each##*/}" ] || echo "built ${each##*/}"
 done
 @inspect_workers:raw@
+@inspect_layers:raw@
 for each in @at.passed_marker@ @at.migrated_marker@ @at.deploy_record_file@; do
     [ ! -e "$each" ] || printf '%s %s\n' "${each##*/}" "$(cat "$each")"
 done

@@ -39,6 +39,8 @@ class DeployMachineState:
     has_workers: bool = False
     is_paused: bool = False
     """Whether a deploy has paused its workers."""
+    has_layers: bool = False
+    """Whether it runs production's containers, whose files a restart discards."""
 
 
 def find_running_release(record: DeployRecord, machines: Sequence[DeployMachineState]) -> str:

@@ -105,6 +105,7 @@ class Inspect(MachineStep):
             at=instance,
             needed=[instance.run_script, *unit_files] if config.app.command else [],
             inspect_workers=unit_scripts.INSPECT_WORKERS if instance == PRODUCTION else "",
+            inspect_layers=unit_scripts.INSPECT_LAYERS if instance == PRODUCTION else "",
         )
 
 

@@ -13,6 +13,7 @@ from flightmode.config.derived.derive_entry_site import health_check_path, site_
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.web.nginx_paths import SERVED, STATIC
 from flightmode.parts.app.machines import health_check
+from flightmode.parts.app.machines.image_access import list_drop_ins
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
@@ -24,6 +25,9 @@ LIST_WORKERS: Final = f"cd {UNITS} && ls -d {app_paths.worker_unit('*')} 2>/dev/
 INSPECT_WORKERS: Final = f"""[ -z "$({LIST_WORKERS})" ] || echo workers installed
 for each in {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}; do [ ! -e "$each" ] || echo workers paused; done"""
 """Its last line says whether the machine has workers, and whether they are paused."""
+INSPECT_LAYERS: Final = f"""[ ! -e {list_drop_ins(app_paths.PRODUCTION)[0]} ] ||
+    [ ! -e {app_paths.PRODUCTION.containers_dir}/userns ] || echo layers writable"""
+"""Says whether the machine runs an image with podman."""
 STILL_FINISHING: Final = "still finishing: "
 """Begins a line of a switch's output that names a worker whose unit still runs the previous release."""
 _STEADY_S: Final = 5.0

@@ -37,6 +37,7 @@ Watching
     `AppWatcher.read_report`, and sends the result to the nodes.  There, `check_workers` turns it into findings.
   - Stalls: a timer runs `guard_workers` every minute.  It restarts a worker that is idle while a task waits for it.
   - A hung web server: the proxy's `WebServerGuard` has it restarted if it answers nothing beside a healthy database.
+  - The containers' files: a timer runs `machine/layer_scan.py`, and `check_layers` turns its result into findings.
 
 The stored state (`model/app/app_report.py` has the names)
   /run/flightmode-workers/

@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.app import app_paths, app_report
-from flightmode.model.app.app_report import AppReport, LocalFiles, StallState
+from flightmode.model.app.app_report import AppReport, LayersReport, LocalFiles, StallState
 from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
 from flightmode.parts.app.workers.rules.hung_web_server import RESTART_REPORTED_S
+from flightmode.parts.app.workers.rules.layers import UNTRUSTED_JSON_FAULTS, parse_layer_scan, parse_local_files
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 
@@ -24,7 +25,7 @@ _UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:
 _WEB: Final = ""
 """Stands for the web server among the workers' names."""
 _SUSPENDED: Final = b"T"
-_MOST_BYTES: Final = 16384
+_MOST_BYTES: Final = 65536
 _SCAN_MAX_AGE_S: Final = 3600.0
 _STALLS_MAX_AGE_S: Final = 300.0
 
@@ -93,7 +94,10 @@ class AppWatcher:
         restarted_s = self.read_web_restart_s()
         was_web_restarted = restarted_s is not None and now_s - restarted_s < RESTART_REPORTED_S
         files = self._read_file_scan(now_s)
-        return AppReport(release, tuple(workers), files, was_web_restarted=was_web_restarted, is_held=is_held)
+        layers = self._read_layer_scan(now_s)
+        return AppReport(
+            release, tuple(workers), files, was_web_restarted=was_web_restarted, is_held=is_held, layers=layers
+        )
 
     def _find_oldest_processes(self) -> dict[str, tuple[int, bytes]]:
         """Return the pid and the state of the oldest process of each worker, and of the web server."""
@@ -127,15 +131,15 @@ class AppWatcher:
         try:
             text = _read_untrusted(self._resolve_path(f"/run/{app_report.SCAN_RUNTIME}/{app_report.SCAN}"))
             scan = json.loads(text)
-            files = LocalFiles(
-                min(abs(int(scan["count"])), 10**9),
-                min(abs(int(scan["size_bytes"])), 10**13),
-                str(scan["example"]).encode(errors="replace").decode()[:200],
-                bool(scan["has_sqlite"]),
-                bool(scan["is_partial"]),
-            )
-            return files if now_s - scan["at_s"] < _SCAN_MAX_AGE_S else None
-        except OSError, ValueError, TypeError, KeyError, OverflowError, RecursionError:
+            return parse_local_files(scan) if now_s - scan["at_s"] < _SCAN_MAX_AGE_S else None
+        except (OSError, *UNTRUSTED_JSON_FAULTS):
+            return None
+
+    def _read_layer_scan(self, now_s: float) -> LayersReport | None:
+        try:
+            text = _read_untrusted(self._resolve_path(app_report.LAYERS_RESULT))
+            return parse_layer_scan(text, now_s, lambda pid: path_exists(self._resolve_path(f"/proc/{pid}")))
+        except OSError:
             return None
 
 

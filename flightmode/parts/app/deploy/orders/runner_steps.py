@@ -14,6 +14,7 @@ from flightmode.config import Config, parse_config
 from flightmode.config.release_settings import apply_release_settings
 from flightmode.errors import FlightmodeError
 from flightmode.machine.processes import TOML
+from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.steps import Migrate, RestartUnit, StopApplication, Switch
 from flightmode.parts.app.machines.steps import (
     AcquireLock,
@@ -64,7 +65,7 @@ RUNNER_STEPS: Final[Mapping[str, type[MachineStep]]] = {
     step.__name__: step
     for step in (
         *(AcquireLock, RenewLock, ReleaseLock, FindLeftoverStep),
-        *(Inspect, ReadLastPasswordChange, FindChangedFiles, SaveRecord),
+        *(Inspect, ReadLastPasswordChange, FindChangedFiles, ScanLayers, SaveRecord),
         *(HashArchives, SendArchive, ReceiveArchive, ForgetBuild, FreeDiskSpace, PruneReleases),
         *(ListPythons, Build, SurveyWheels, ReadWheelSurvey, RequireBuildTools, InstallBuildTools),
         *(MakeDirectories, PrepareImage, ListChunks, SendChunk, ReceiveChunk, UnpackImage),

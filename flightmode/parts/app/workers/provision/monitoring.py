@@ -4,15 +4,17 @@
 - The timer of the stall guard.
 - The path unit that restarts a hung web server when the proxy asks for that.
 - The timer that scans the application's home for files that only this machine has.
+- The timer that scans the containers' layers.  An image's drop-in starts it, and a source release stops it.
 """
 
 import inspect
-from dataclasses import replace
+import json
+from dataclasses import asdict, replace
 from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
-from flightmode.machine import home_scan
+from flightmode.machine import home_scan, layer_scan
 from flightmode.model.app import app_paths, app_report, cache
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.provision.units import STOP_LINE, render_sandbox
@@ -37,15 +39,15 @@ _RESTART_UNIT: Final = "flightmode-web-restart.service"
 _SCAN_TIMER: Final = "flightmode-files.timer"
 _SCAN_UNIT: Final = "flightmode-files.service"
 _SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
+_LAYERS_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-layers"
 
 REMOVAL: Final = f"""set -e
-[ ! -e {UNITS}/{_RESTART_TRIGGER} ] || systemctl disable --quiet --now {_RESTART_TRIGGER}
-rm -f {UNITS}/{_RESTART_TRIGGER} {UNITS}/{_RESTART_UNIT}
-[ ! -e {UNITS}/{_STALL_TIMER} ] || systemctl disable --quiet --now {_STALL_TIMER}
-rm -rf {UNITS}/{_STALL_TIMER} {UNITS}/{app_report.STALL_UNIT} /run/{app_report.STALL_RUNTIME}
-[ ! -e {UNITS}/{_SCAN_TIMER} ] || systemctl disable --quiet --now {_SCAN_TIMER}
-rm -rf {UNITS}/{_SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {app_report.LEASES_AT_BOOT}
-rm -rf {app_report.LEASES} /run/{app_report.RUNTIME} /run/{app_report.SCAN_RUNTIME}
+for each in {_RESTART_TRIGGER} {_STALL_TIMER} {_SCAN_TIMER} {app_report.LAYERS_TIMER}; do
+    [ ! -e {UNITS}/$each ] || {{ systemctl disable --quiet --now $each; rm {UNITS}/$each; }}
+done
+rm -f {UNITS}/{_RESTART_UNIT} {UNITS}/{app_report.STALL_UNIT} {UNITS}/{_SCAN_UNIT} {UNITS}/{app_report.LAYERS_UNIT}
+rm -rf {_DROP_INS} {app_report.LEASES_AT_BOOT} {app_report.LEASES} /run/{app_report.RUNTIME}
+rm -rf /run/{app_report.STALL_RUNTIME} /run/{app_report.SCAN_RUNTIME} /run/{app_report.LAYERS_RUNTIME}
 """
 """A command that removes all of it, after the workers have stopped."""
 
@@ -62,6 +64,9 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(f"{_DROP_INS}/exits.conf", _EXIT_HOOKS.encode(), PUBLIC),
         DesiredFile(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
+        DesiredFile(_LAYERS_PROGRAM, inspect.getsource(layer_scan).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{app_report.LAYERS_UNIT}", _render_layers_unit(config).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{app_report.LAYERS_TIMER}", _LAYERS_TIMER_TEXT.encode(), PUBLIC),
         DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(host.proxy_user).encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART_UNIT_TEXT.encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{app_report.STALL_UNIT}", _render_stall_unit(config).encode(), PUBLIC),
@@ -196,5 +201,61 @@ SyslogLevel=warning
 ReadWritePaths=
 RestrictAddressFamilies=none
 RuntimeDirectory={app_report.SCAN_RUNTIME}
+RuntimeDirectoryPreserve=yes
+"""
+
+
+_LAYERS_TIMER_TEXT: Final = """[Unit]
+Description=Flightmode: looks into the containers' layers, every two minutes
+
+[Timer]
+OnCalendar=*:0/2
+RandomizedDelaySec=110
+FixedRandomDelay=yes
+AccuracySec=5
+"""
+"""The delay differs between machines, which would otherwise restart their full web servers at the same moment."""
+
+
+def build_layer_scan_settings(config: Config) -> layer_scan.ScanSettings:
+    """Return the settings of `layer_scan.py`."""
+    return layer_scan.ScanSettings(
+        app_paths.PRODUCTION.containers_dir,
+        app_report.LAYERS_RESULT,
+        config.app.start_s,
+        [] if config.app.image is None else list(config.app.image.disposable_volumes),
+        home_scan.NO_DATA.pattern,
+        home_scan.NO_DATA_BELOW.pattern,
+    )
+
+
+def build_layer_scan_argv(program: str, settings: layer_scan.ScanSettings) -> list[str]:
+    """Return a command that enters the containers' user namespace, and keeps only the right to read their files."""
+    enter = ["/usr/bin/nsenter", "--preserve-credentials", f"--user={settings.containers_dir}/userns"]
+    only_read = ["/usr/bin/setpriv", "--bounding-set=-all,+dac_read_search"]
+    return [*enter, *only_read, "/usr/bin/python3", "-I", "-S", program, json.dumps(asdict(settings))]
+
+
+def _render_layers_unit(config: Config) -> str:
+    """The scan gets no secret and no network.  It has fewer rights than podman, which `ProtectProc` would hide."""
+    argv = build_layer_scan_argv(_LAYERS_PROGRAM, build_layer_scan_settings(config))
+    return f"""[Unit]
+Description=Flightmode: looks into the containers' layers
+After={app_paths.PRODUCTION.containers_unit}
+ConditionPathExists={app_paths.PRODUCTION.containers_dir}/userns
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+ExecStart={" ".join(map(quote_argument, argv))}
+TimeoutStartSec=100
+LogLevelMax=notice
+SyslogLevel=warning
+{render_sandbox(config)}EnvironmentFile=
+ReadWritePaths=
+RestrictAddressFamilies=none
+RestrictNamespaces=user
+ProtectProc=default
+RuntimeDirectory={app_report.LAYERS_RUNTIME}
 RuntimeDirectoryPreserve=yes
 """

@@ -1,7 +1,8 @@
 """The conductor brings images to two machines in memory, and a real shell runs the scripts that keep them."""
 
 import base64
-from dataclasses import dataclass, field, replace
+import json
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,10 @@ from flightmode.config import parse_config
 from flightmode.config.app import Application, Image
 from flightmode.errors import ChunksMissing, ConfigInvalid, ReleaseMisconfigured
 from flightmode.model.app.app_paths import PRODUCTION
+from flightmode.model.app.app_report import LocalFiles
 from flightmode.model.app.image_release import ImageLayer, ImageRelease
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
+from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, steps
 from flightmode.parts.app.machines.image_access import list_drop_ins, prepare_for_image, render_repair_command
@@ -157,6 +160,32 @@ async def test_the_conductor_stops_at_a_volume_that_the_running_image_lacks(imag
     error = (await images.deploy("c", replace(base, volumes=("/data", "/logs")), stops=True)).error
     assert error is not None
     assert (error.code, images.cluster.releases) == (ReleaseMisconfigured.code, ["b", "b"])
+
+
+async def test_a_deploy_stops_before_it_discards_files_in_a_layer(
+    images: ImageCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await images.deploy("a", make_image(b"base"), b"base")
+    files = {"pid": 7, "unit": PRODUCTION.web_unit, **asdict(LocalFiles(2, 9, "/app/\x1bmedia"))}
+    scan = json.dumps({"at_s": 5, "files": [files], "full": None, "restart": None})
+    perform = Runner.perform
+
+    async def perform_with_layers(
+        runner: Runner, step: steps.MachineStep, token: str, stdin: bytes | None = None
+    ) -> RemoteCommandResult:
+        if isinstance(step, ScanLayers):
+            return replace(OK, out=f"6.25\n{scan}")
+        result = await perform(runner, step, token, stdin)
+        has_layers = isinstance(step, steps.Inspect) and runner.host.name == "fra"
+        return replace(result, out=f"layers writable\n{result.out}") if has_layers else result
+
+    monkeypatch.setattr(Runner, "perform", perform_with_layers)
+    error = (await images.deploy("b", make_image(b"base"), stops=True)).error
+    assert error is not None
+    assert (error.code, images.cluster.releases) == (ReleaseMisconfigured.code, ["a", "a"])
+    assert "on fra has 2 files of your application, mostly in /app/\\x1bmedia" in error.message
+    assert (await images.deploy("b", make_image(b"base"))).error is None
+    assert images.cluster.releases == ["b", "b"]
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,11 @@
 """Tests the proxy's report on a machine's workers, with the real script and a tree that stands for `/`."""
 
+import json
 import os
 import signal
 import subprocess
 import sys
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from flightmode.machine import home_scan
@@ -59,6 +60,18 @@ def test_the_scan_s_result_reaches_the_report_while_it_is_recent(tmp_path: Path)
     assert getattr(machine.watcher.read_report(), "files", 0) == app_report.LocalFiles(1, 5, str(home))
     machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 4000} 0")
     assert getattr(machine.watcher.read_report(), "files", 0) is None
+
+
+def test_a_layer_s_files_are_reported_only_while_its_container_runs(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    files = app_report.LocalFiles(1, 5, "/media")
+    layers = [{"pid": pid, "unit": str(pid), **asdict(files)} for pid in (11, 12)]
+    scan = {"at_s": machine.watcher.read_uptime_s(), "files": layers, "full": None, "restart": None}
+    machine.write(app_report.LAYERS_RESULT, json.dumps(scan))
+    expected = app_report.LayersReport((app_report.LayerFiles("11", files),))
+    assert getattr(machine.watcher.read_report(), "layers", 0) == expected
+    machine.write(app_report.LAYERS_RESULT, json.dumps({**scan, "files": [[]]}))
+    assert getattr(machine.watcher.read_report(), "layers", 0) is None
 
 
 async def test_a_worker_runs_only_while_its_lease_lasts(tmp_path: Path) -> None:

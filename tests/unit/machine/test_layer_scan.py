@@ -1,0 +1,56 @@
+"""Tests which files in a container's layer count as data.  tests/integration/test_run_image.py has real containers."""
+
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from flightmode.config import parse_config
+from flightmode.machine.layer_scan import MOST_ENTRIES, ContainerLayer, count_data
+from flightmode.parts.app.workers.provision.monitoring import build_layer_scan_settings
+from tests.unit.machine.scan_setup import SQLITE, write_files
+from tests.unit.provision.plan_setup import TEXT
+
+DIFF = "overlay/1/diff"
+IMAGE = '\n[app.image]\ndisposable_volumes = ["/app/thumbs/", "/app/rates.json"]\n'
+
+
+def count(layer: Path, started_wall_s: float = 0.0, most_entries: int = MOST_ENTRIES) -> dict[str, Any]:
+    settings = build_layer_scan_settings(parse_config(TEXT + IMAGE))
+    return count_data(ContainerLayer(layer, 1, "", started_wall_s), settings, most_entries)
+
+
+def test_an_ordinary_day_leaves_no_data(tmp_path: Path) -> None:
+    root = tmp_path / DIFF
+    write_files(root, b"x", "app/__pycache__/a.pyc", "app/gunicorn.pid", "run/a", "tmp/a", "var/log/a", "app/a.log")
+    write_files(root, b"x", "root/.cache/a", "root/.config/a", "etc/a.conf", "app/thumbs/a/b.jpg", "app/rates.json")
+    write_files(root, SQLITE, "app/celerybeat-schedule", "app/celerybeat-schedule-wal")
+    write_files(tmp_path, b"x", "outside/a")
+    (root / "app/link").symlink_to(tmp_path / "outside")
+    os.mkfifo(root / "app/pipe")
+    assert count(tmp_path) == {"count": 0, "size_bytes": 0, "example": "", "has_sqlite": False, "is_partial": False}
+
+
+def test_uploads_count_after_the_start_and_without_their_names(tmp_path: Path) -> None:
+    write_files(tmp_path / DIFF, b"xy", "app/media/anna/passport.jpg", "app/media/ben/a.jpg", "app/thumbs2/a.jpg")
+    assert count(tmp_path, time.time() + 1)["count"] == 0
+    files = count(tmp_path)
+    assert (files["count"], files["size_bytes"], files["example"]) == (3, 6, "/app/media")
+
+
+def test_a_database_counts_if_only_its_wal_has_changed_since_the_start(tmp_path: Path) -> None:
+    write_files(tmp_path / DIFF, SQLITE, "app/.state")
+    started_wall_s = (tmp_path / DIFF / "app/.state").stat().st_ctime
+    while not count(tmp_path, started_wall_s)["count"]:
+        assert time.time() < started_wall_s + 5
+        write_files(tmp_path / DIFF, b"x", "app/.state-wal")
+    assert count(tmp_path, started_wall_s)["example"] == "/app/.state"
+
+
+def test_the_scan_is_bounded_in_entries_and_depth_and_says_so(tmp_path: Path) -> None:
+    write_files(tmp_path / DIFF, b"x", *(f"media/{number}" for number in range(20)))
+    files = count(tmp_path, most_entries=10)
+    assert (files["count"], files["is_partial"]) == (9, True)
+    write_files(tmp_path / DIFF, b"x", "d/" * 100 + "a")
+    files = count(tmp_path)
+    assert (files["count"], files["is_partial"]) == (20, True)
