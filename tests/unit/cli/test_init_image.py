@@ -56,10 +56,46 @@ def test_the_draft_has_what_holds_in_the_image(capsys: Capture) -> None:
     assert check(capsys) == ""
 
 
-def test_a_compose_file_above_the_project_is_named(capsys: Capture) -> None:
+def test_a_compose_file_above_the_project_is_named_if_it_builds_nothing_there(capsys: Capture) -> None:
     commit(Path("shop"), {"a/b/Dockerfile": GO, "a/compose.yaml": "", "compose.prod.yml": "", "c/compose.yaml": ""})
     warnings = flightmode(capsys, "init", "cluster", "--app=shop/a/b", "--json").json["warnings"]
     assert sorted(warning.split()[2] for warning in warnings) == ["../../compose.prod.yml.", "../compose.yaml."]
+
+
+@pytest.mark.parametrize(("path", "up"), [("compose.yaml", "."), ("deploy/compose.prod.yaml", "..")])
+def test_a_compose_file_above_the_project_is_carried_over(capsys: Capture, path: str, up: str) -> None:
+    compose = f"""
+x-app: &app {{build: {{context: {up}/backend, dockerfile: ops/live}}, env_file: {up}/live.env}}
+services:
+  web: {{build: {up}/frontend, environment: [THEME=dark]}}
+  site: {{<<: *app, command: ./serve, volumes: ['files:/files', '{up}/site.ini:/etc/site.ini']}}
+  jobs: {{<<: *app, command: ./jobs}}
+  schema: {{<<: *app, command: alembic upgrade head}}
+  kv: {{image: redis}}
+"""
+    files = {path: compose, "live.env": "BUS=redis://kv\nSIZE=3", "site.ini": "", "frontend/Dockerfile": GO}
+    for_development = "services:\n  web: {build: ., volumes: ['.:/app']}"
+    commit(Path("shop"), files | {"backend/ops/live": GO, "backend/compose.yaml": for_development})
+    said = "\n".join(flightmode(capsys, "init", "cluster", "--app=shop/backend", "--json").json["warnings"])
+    app = load_cluster_dir(TOML).config.app
+    assert app.image
+    assert (app.image.dockerfile, app.command, app.migrate) == ("ops/live", "./serve", "alembic upgrade head")
+    assert (app.workers, app.environment) == ({"jobs": "./jobs"}, {"BUS": "{queue.url}", "SIZE": "3"})
+    assert all(named in said for named in (f"service web of ../{path}", "volume /files", "mount of ../site.ini"))
+    assert check(capsys) == ""
+
+
+def test_an_unreadable_compose_file_above_the_project_stops_init(capsys: Capture) -> None:
+    commit(Path("shop"), {"backend/Dockerfile": GO, "compose.yaml": "services: ["})
+    ran = flightmode(capsys, "init", "cluster", "--app=shop/backend")
+    assert (ran.status != 0, "compose.yaml can't be read" in ran.err) == (True, True)
+
+
+def test_a_link_to_the_projects_pyproject_is_no_workspace(capsys: Capture) -> None:
+    Path("shop").mkdir()
+    Path("shop/pyproject.toml").symlink_to("backend/pyproject.toml")
+    commit(Path("shop"), {"backend/Dockerfile": GO, "backend/pyproject.toml": "[project]"})
+    assert flightmode(capsys, "init", "cluster", "--app=shop/backend").status == 0
 
 
 def test_another_language_needs_only_a_committed_dockerfile(capsys: Capture) -> None:

@@ -6,10 +6,11 @@ comes from that export, and never from the working tree.
 
 import io
 import posixpath
+import re
 import subprocess
 import tarfile
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +29,7 @@ from flightmode.pki.passwords import API_TOKEN, BOTH, SECRETS
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
 _SUBMODULE_MODE: Final = "160000 "
 _LINK_MODE: Final = "120000 "
+_MAYBE_COMPOSE: Final = re.compile(r"(compose|prod)[^/]*\.ya?ml$")
 _BUILD_INPUTS: Final = (*LOCK_FILES, ".python-version", "runtime.txt")
 """Without one of these files, a build would succeed with other versions."""
 _MACHINE_DIRECTORIES: Final = (f"{HOME}/", "/usr/")
@@ -149,20 +151,20 @@ def export_commit(checkout: Path, revision: str = "HEAD") -> ExportedCommit:
 
 
 def read_project(directory: Path, revision: str = "HEAD") -> ProjectFiles:
-    """Return the files that a deploy of that commit would send.  Raises ProjectUnfit."""
-    return export_commit(directory, revision).project
-
-
-def list_files_above(directory: Path) -> list[str]:
-    """Return the last commit's files in the directories above the project's, by their path from it.
+    """Return the files that a deploy of that commit would send, and the repository around them.
 
     Raises ProjectUnfit.
     """
-    failure = f"{directory.absolute()} can't be read"
-    depth = _read_git_text(directory, failure, "rev-parse", "--show-prefix").count("/")
-    folders = ["../" * steps for steps in range(1, depth + 1)]
-    listed = _read_git_text(directory, failure, "ls-tree", "--name-only", "-z", "HEAD", *folders) if folders else ""
-    return [path for path in listed.split("\0") if path.startswith("../")]
+    exported = export_commit(directory, revision)
+    if not exported.prefix:
+        return exported.project
+    root = _find_ancestor(directory, exported.prefix)
+    listing = ("ls-tree", "-r", "--name-only", "-z", exported.commit)
+    paths = _read_git_text(root, f"{exported.label} can't be read", *listing).split("\0")
+    if not any(_MAYBE_COMPOSE.search(path) and not path.startswith(exported.prefix) for path in paths):
+        return exported.project
+    files = _read_tar_files(_run_git_archive(root, exported.commit, exported.label))
+    return replace(exported.project, repository=ProjectFiles(files, exported.prefix.removesuffix("/")))
 
 
 def refuse_other_checkout(project: Path, directory: Path) -> None:
@@ -187,12 +189,13 @@ def refuse_other_checkout(project: Path, directory: Path) -> None:
 def _find_workspace_member(checkout: Path, commit: str, prefix: str) -> str:
     """Return the project's directory in its uv workspace, or `.` if it belongs to no workspace."""
     own, *ancestors = (str(directory / "pyproject.toml") for directory in Path(prefix, "x").parents)
-    arguments = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", own, *ancestors)
-    committed = _read_git_text(checkout, "git can't list the commit", *arguments).split("\0")
+    arguments = ("ls-tree", "--full-tree", "-z", commit, "--", own, *ancestors)
+    entries = _read_git_text(checkout, "git can't list the commit", *arguments).split("\0")
+    committed = {entry.partition("\t")[2]: entry for entry in entries}
     if own not in committed:
         return "."
     for path in ancestors:
-        if path not in committed:
+        if path not in committed or committed[path].startswith(_LINK_MODE):
             continue
         content = _run_git(checkout, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
         member = str(Path(prefix).relative_to(Path(path).parent))

@@ -24,7 +24,6 @@ from flightmode.parts.app.project.draft.choose_dockerfile import (
     find_objection,
     read_named_dockerfile,
 )
-from flightmode.parts.app.project.draft.compose_files import is_compose_file
 from flightmode.parts.app.project.draft.describe_project import describe_image, describe_project
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.ignored_build_steps import (
@@ -32,7 +31,7 @@ from flightmode.parts.app.project.draft.ignored_build_steps import (
     describe_ignored_steps,
     describe_unused_hooks,
 )
-from flightmode.parts.app.project.git_commit import list_files_above, read_project
+from flightmode.parts.app.project.git_commit import read_project
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.private_files import make_private_directory, write_private
@@ -68,10 +67,6 @@ def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, Proj
             raise RequestWrong("--dockerfile and --from-source need --app", hint="flightmode init --help")
         return ExtraSettings(tables), None
     draft = _draft_app(options.project, options)
-    draft.left_out += (
-        f"{path}. It is outside the directory of --app. Compare its services, variables and volumes with [app]."
-        for path in filter(is_compose_file, list_files_above(options.project))
-    )
     if draft.unreadable and not options.skips_unreadable:
         advice = "The draft would lack what is declared there, such as workers. Nothing was written."
         remedy = "Repair that, and commit. Or add --skip-unreadable, and complete [app] yourself."

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
-from flightmode.parts.app.project.draft.compose_files import find_usual_file
+from flightmode.parts.app.project.draft.compose_files import is_for_production
 from flightmode.parts.app.project.draft.declared_images import DeclaredImage, list_declared_images
 from flightmode.parts.app.project.draft.value_kinds import DEVELOPMENT_COMMAND, DEVELOPMENT_NAME
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
@@ -68,9 +68,13 @@ def list_dockerfiles(project: ProjectFiles) -> list[DeclaredImage]:
     declared = [image for image in list_declared_images(project) if project.has_file(image.dockerfile)]
     named = {image.dockerfile for image in declared}
     candidates = [*declared, *(DeclaredImage(path) for path in usual if path not in named)]
-    # The usual Compose file may be for development without a sign, so a name such as Dockerfile.prod says more.
-    usual_file = find_usual_file(project)
-    return sorted(candidates, key=lambda image: image.named_by in ("", usual_file) and "prod" not in image.dockerfile)
+    return sorted(candidates, key=_may_be_for_development)
+
+
+def _may_be_for_development(image: DeclaredImage) -> bool:
+    """The usual Compose file may be for development without a sign, so a name such as Dockerfile.prod says more."""
+    is_named = is_for_production(image.named_by) if image.is_from_compose else bool(image.named_by)
+    return not is_named and "prod" not in image.dockerfile
 
 
 def choose_dockerfile(project: ProjectFiles) -> tuple[ProjectImage | None, list[str]]:

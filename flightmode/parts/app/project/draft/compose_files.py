@@ -43,10 +43,17 @@ def list_production_files(project: ProjectFiles) -> dict[str, str]:
     return pairs
 
 
-def is_compose_file(path: str) -> bool:
-    """Whether the name is that of the usual Compose file, or of one for production."""
-    name = posixpath.basename(path)
-    return name in _BASE_NAMES or ("compose" in name and bool(_FOR_PRODUCTION.fullmatch(name)))
+def is_for_production(path: str) -> bool:
+    """Whether the path of a Compose file says so."""
+    return bool(_FOR_PRODUCTION.search(path))
+
+
+def list_folders_above(project: ProjectFiles) -> dict[str, ProjectFiles]:
+    """Return the repository as seen from each folder above the project's, by the way there.  The nearest is first."""
+    if (repository := project.repository) is None:
+        return {}
+    ways = ("../" * steps for steps in range(1, repository.directory.count("/") + 2))
+    return {way: ProjectFiles(repository.files, repository.path_from_root(way)) for way in ways}
 
 
 def find_usual_file(project: ProjectFiles) -> str:

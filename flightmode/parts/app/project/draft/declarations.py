@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
-from flightmode.parts.app.project.draft.compose_files import locate
 from flightmode.parts.app.project.draft.compose_syntax import as_list, format_declared_command, format_scalar
 from flightmode.parts.app.project.draft.declared_processes import (
     Process,
@@ -127,13 +126,14 @@ def _describe_mounts(
 ) -> dict[str, str]:
     """Name the mounted files of the project, and keys without an equivalent.  Returns each volume with its file."""
     volumes = {}
-    paths = project.list_paths()
+    files = project.repository or project
     for process in processes:
         if (service := process.service) is None:
             continue
         for target, source in service.read_table("volumes").items():
-            mounted = locate(service.path, source)
-            is_committed = mounted == "." or any(f"{path}/".startswith(f"{mounted}/") for path in paths)
+            mounted = service.locate(source)
+            from_root = files.path_from_root(mounted)
+            is_committed = from_root == "." or any(f"{path}/".startswith(f"{from_root}/") for path in files.files)
             if not source.startswith(".") or not is_committed:
                 volumes[target] = composed.path
             elif not composed.development_sign:

@@ -46,7 +46,14 @@ class Process:
 
 def choose_compose(project: ProjectFiles, dockerfile: str, draft: ProjectDescription) -> ComposeProject | None:
     """Return the Compose files for production.  Among several, prefer those that build this Dockerfile."""
-    candidates = list_compose_projects(project)
+    found = list_compose_projects(project)
+    candidates = [composed for composed in found if composed.is_for_project]
+    draft.left_out += (
+        f"{composed.path}. It builds nothing of the directory of --app. If it runs your application, compare its "
+        "services, variables and volumes with [app]."
+        for composed in found
+        if not composed.is_for_project
+    )
     candidates.sort(key=lambda composed: all(service.dockerfile != dockerfile for service in composed.services))
     draft.left_out += (f"{other.path}. The draft follows {candidates[0].path}." for other in candidates[1:])
     return candidates[0] if candidates else None

@@ -9,7 +9,7 @@ from typing import Final
 from flightmode.config.rules.environment_rules import VARIABLE
 from flightmode.errors import ProjectUnfit
 from flightmode.model.app.app_environment_placeholders import PLACEHOLDER
-from flightmode.parts.app.project.draft.compose_files import locate, read_known_variables
+from flightmode.parts.app.project.draft.compose_files import read_known_variables
 from flightmode.parts.app.project.draft.compose_syntax import as_list, interpolate_env_file, is_known
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.production_compose import ComposeProject, ComposeService
@@ -48,15 +48,16 @@ def list_service_variables(
     """Return the variables of a service's `env_file` and `environment`, and name the files that the commit lacks."""
     variables = {}
     is_for_development = bool(composed.development_sign)
+    files = project.repository or project
     for name in service.read_table("env_file"):
-        path = locate(service.path, name)
-        if not project.has_file(path):
+        path = service.locate(name)
+        if not files.has_file(path):
             draft.left_out.append(
                 f"the env_file {path} of {composed.path}. It is not in the commit. Copy production's variables into "
                 "the secrets file, except for those that [app.environment] has, DATABASE_URL and PORT."
             )
         try:
-            values = interpolate_env_file(project, path, read_known_variables(project, composed.path))
+            values = interpolate_env_file(files, path, read_known_variables(files, composed.path))
         except ProjectUnfit as error:
             draft.note_unreadable(error)
             continue

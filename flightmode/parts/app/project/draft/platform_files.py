@@ -139,20 +139,29 @@ def read_compose_services(project: ProjectFiles, path: str) -> dict[str, Any]:
 
 def describe_unread_files(project: ProjectFiles, draft: ProjectDescription) -> None:
     """Name each file that the draft would use, and that can't be read completely."""
-    production = compose_files.list_production_files(project)
-    compose = {*compose_files.list_command_files(project), *production, *production.values()}
-    if not production and (usual := compose_files.find_usual_file(project)):
-        compose.update((usual, compose_files.find_override_file(project, usual)))
-    reader = compose_files.ComposeReader(project)
     for path in project.list_paths():
         try:
-            if path in compose:
-                reader.read_services(path)
-            elif _PLATFORMS.fullmatch(path) or path == "pyproject.toml":
+            if _PLATFORMS.fullmatch(path) or path == "pyproject.toml":
                 parse_document(project, path)
         except ProjectUnfit as error:
             draft.note_unreadable(error)
+    for way, folder in {"": project, **compose_files.list_folders_above(project)}.items():
+        _describe_unread_compose_files(folder, way, draft)
+
+
+def _describe_unread_compose_files(folder: ProjectFiles, way: str, draft: ProjectDescription) -> None:
+    """`way` leads from the project's directory to the folder."""
+    production = compose_files.list_production_files(folder)
+    compose = {*compose_files.list_command_files(folder), *production, *production.values()}
+    if not production and (usual := compose_files.find_usual_file(folder)):
+        compose.update((usual, compose_files.find_override_file(folder, usual)))
+    reader = compose_files.ComposeReader(folder)
+    for path in sorted(filter(None, compose)):
+        try:
+            reader.read_services(path)
+        except ProjectUnfit as error:
+            draft.note_unreadable(error)
     draft.gaps += [
-        f"{path} includes or extends a file outside the commit. If that has workers, add them to [app.workers]."
+        f"{way}{path} includes or extends a file outside the commit. If that has workers, add them to [app.workers]."
         for path in sorted(reader.incomplete)
     ]

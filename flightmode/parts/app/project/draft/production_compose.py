@@ -10,6 +10,8 @@ from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.draft.compose_files import (
     find_override_file,
     find_usual_file,
+    is_for_production,
+    list_folders_above,
     list_production_files,
     locate,
     merge_settings,
@@ -35,6 +37,13 @@ class ComposeService:
     path: str
     """The file from whose folder its paths start."""
     settings: Mapping[str, Any]
+    directory: str = "."
+    """The project's directory in the repository, if the file lies outside it."""
+
+    def locate(self, name: object) -> str:
+        """Return the path from the project's directory to something that the service names."""
+        path = locate(self.path, name)
+        return path if self.directory == "." else _shorten(path, self.directory)
 
     def read_table(self, key: str) -> dict[str, Any]:
         return find_nested_table(self.settings, key)
@@ -60,7 +69,7 @@ class ComposeService:
 
     @property
     def context(self) -> str:
-        return locate(self.path, self.read_table("build").get("context") or ".")
+        return self.locate(self.read_table("build").get("context") or ".")
 
     @property
     def dockerfile(self) -> str:
@@ -68,7 +77,7 @@ class ComposeService:
         if self.settings.get("build") is None:
             return ""
         name = self.read_table("build").get("dockerfile") or "Dockerfile"
-        return posixpath.normpath(posixpath.join(self.context, name))
+        return self.locate(posixpath.join(self.read_table("build").get("context") or ".", name))
 
     @property
     def target(self) -> str:
@@ -101,7 +110,7 @@ class ComposeService:
             return f"target: {self.target}"
         mounts = ((source, target) for target, source in self.read_table("volumes").items() if source.startswith("."))
         return next(
-            (f"{source}:{target}" for source, target in mounts if locate(self.path, source) == self.context), ""
+            (f"{source}:{target}" for source, target in mounts if self.locate(source) == self.context), ""
         )
 
 
@@ -116,13 +125,47 @@ class ComposeProject:
     passed_over: tuple[str, ...] = ()
     """What the files beside it declare and production does not use, each with the reason."""
 
+    @property
+    def is_for_project(self) -> bool:
+        """A file outside the project's directory may be another program's, unless it builds that directory."""
+        built = (service for service in self.services if service.dockerfile)
+        is_built = any(service.context == "." or not service.dockerfile.startswith("../") for service in built)
+        return is_built or not self.path.startswith("../")
+
 
 def list_compose_projects(project: ProjectFiles) -> list[ComposeProject]:
-    """Return those of the files for production, or else that of the usual file.  Unreadable files have no services."""
-    pairs = list_production_files(project)
-    if composed := [_read_for_production(project, path, usual) for path, usual in pairs.items()]:
-        return composed
+    """Return those of the files for production, or else that of the usual file.  Unreadable files have no services.
+
+    The folders above the project's count too.  The likeliest is first.
+    """
+    found = {composed.path: composed for composed in _read_production_files(project) or _read_usual_file(project)}
+    directory = (project.repository or project).directory
+    for way, folder in list_folders_above(project).items():
+        moved = [_move_above(composed, way, directory) for composed in _read_production_files(folder)]
+        if not any(composed.is_for_project and composed.path.startswith("../") for composed in moved):
+            moved += (_move_above(composed, way, directory) for composed in _read_usual_file(folder))
+        found |= {composed.path: composed for composed in moved if composed.path.startswith("../")}
+    return sorted(found.values(), key=lambda each: (bool(each.development_sign), not is_for_production(each.path)))
+
+
+def _read_production_files(project: ProjectFiles) -> list[ComposeProject]:
+    return [_read_for_production(project, path, usual) for path, usual in list_production_files(project).items()]
+
+
+def _read_usual_file(project: ProjectFiles) -> list[ComposeProject]:
     return [_read_usual(project, path)] if (path := find_usual_file(project)) else []
+
+
+def _move_above(composed: ComposeProject, way: str, directory: str) -> ComposeProject:
+    """Return files that were read in a folder above as they are seen from the project's `directory`."""
+    path = _shorten(way + composed.path, directory)
+    services = tuple(replace(service, path=path, directory=directory) for service in composed.services)
+    return replace(composed, path=path, services=services)
+
+
+def _shorten(path: str, directory: str) -> str:
+    """A path from the directory may leave it and come back, as ../backend/Dockerfile does."""
+    return posixpath.relpath(f"/repository/{directory}/{path}", f"/repository/{directory}")
 
 
 def _read_for_production(project: ProjectFiles, path: str, usual_path: str) -> ComposeProject:
@@ -132,7 +175,7 @@ def _read_for_production(project: ProjectFiles, path: str, usual_path: str) -> C
     if any(not service or not service.keys() & {"image", "build"} for service in own.values()):
         return ComposeProject(path, _list_services(path, merge_settings(usual, own)))
     for name, service in own.items():
-        if "build" in service and "image" not in service:
+        if "build" in service and "image" not in service and "context" not in find_nested_table(service, "build"):
             build = find_nested_table(usual, name).get("build")
             own[name] = merge_settings({"build": build}, service)
     others = ", ".join(str(name) for name in usual if name not in own)
@@ -166,7 +209,7 @@ def list_active_profiles(project: ProjectFiles, composed: ComposeProject) -> set
     profiles = {"prod", "production"}
     for name in (".env", ".env.example"):
         try:
-            values = read_env_file(project, locate(composed.path, name))
+            values = read_env_file(project.repository or project, locate(composed.path, name))
         except ProjectUnfit:
             continue
         profiles.update(values.get("COMPOSE_PROFILES", "").split(","))

@@ -22,6 +22,8 @@ class ProjectFiles:
     """By path from the release's root.  A link to a file has that file's content."""
     directory: str = "."
     """The project's directory.  It differs from the root only in a uv workspace."""
+    repository: ProjectFiles | None = field(default=None, repr=False)
+    """The whole commit, seen from the project's directory, if a Compose file may lie outside that.  It is not sent."""
 
     @property
     def root(self) -> ProjectFiles:
