@@ -1,5 +1,6 @@
 """Chooses the Dockerfile from which a project builds its image for production."""
 
+import posixpath
 import re
 from dataclasses import dataclass, replace
 from typing import Final
@@ -24,6 +25,8 @@ _USUAL_PATHS: Final = (
 _ANY_PATH: Final = re.compile(rf"(^|/)({_FILE}([._-][\w-]+)?|[\w-]+\.{_FILE})$", re.IGNORECASE)
 _PRODUCTION_STAGE: Final = re.compile(r"(^|[_-])(prod|production|release|runtime|final)($|[_-])")
 _OTHER_SERVICE: Final = re.compile(r"(^|/)(nginx[\w-]*|traefik|caddy|haproxy|postgres|postgis|redis|aws-cli)([:@]|$)")
+MENTIONS_FILE: Final = re.compile(r"(?m)^\s*(chmod|chown|sed|dos2unix|cp|mv|ln|install|echo|printf) .*")
+"""These name a script or a command, and don't run it."""
 _BRANCHES: Final = re.compile(r"(?m)^\s*(if|case)\b")
 
 
@@ -41,22 +44,41 @@ class ProjectImage:
         """ENTRYPOINT and CMD together."""
         return " ".join(filter(None, map(format_command, (self.stage.entrypoint, self.stage.cmd))))
 
+    def read_file(self, path: str) -> str:
+        """Return the text of a committed file in the image, or an empty one.  The path may be absolute."""
+        content = self.files.files.get(self.files.path_from_root(path).lstrip("/"), b"")
+        return content.decode("utf-8-sig", errors="replace").replace("\r\n", "\n")
+
     def read_scripts(self, command: str) -> dict[str, str]:
-        """Return the project's shell scripts that a command names, without their comments."""
+        """Return the project's shell scripts that a command names, and those that they name, without comments.
+
+        The commands of a file for supervisord count as a script.
+        """
+        scripts = dict[str, str]()
+        unread = [command]
+        while unread:
+            found = {name: text for name, text in self._read_named_scripts(unread.pop()).items() if name not in scripts}
+            scripts |= found
+            unread += (MENTIONS_FILE.sub("", text) for text in found.values())
+        return scripts
+
+    def _read_named_scripts(self, command: str) -> dict[str, str]:
         scripts = {}
+        folders = ("/usr/local/bin", "/usr/bin", *self.stage.env.get("PATH", "").split(":"), ".")
         # A word may be a script itself, as after `sh -c`.
-        for word in re.findall(r"[^\s;&|'\"]+", command):
-            places = (word, f"/usr/local/bin/{word}", f"/usr/bin/{word}")
-            for place in places:
-                content = self.files.files.get(self.files.path_from_root(place).lstrip("/"), b"")
-                text = content.decode("utf-8-sig", errors="replace").replace("\r\n", "\n")
-                if text and (word.endswith(".sh") or re.match(r"#!.*sh\b", text)):
+        for word in dict.fromkeys(re.findall(r"[^\s;&|'\"]+", command)):
+            for text in filter(None, (self.read_file(posixpath.join(folder, word)) for folder in folders)):
+                if word.endswith(".sh") or re.match(r"#!.*sh\b", text):
                     scripts[word] = re.sub(r"\\\n\s*", "", re.sub(r"(?m)^\s*#.*\n", "", text))
+                elif "supervisord" in command and "[program:" in text:
+                    scripts[word] = "\n".join(re.findall(r"(?m)^command\s*=\s*(.*)", text))
         return scripts
 
     def find_development_sign(self, command: str) -> str:
         """Return the words which show that a command is for development.  A script with branches may serve both."""
-        scripts = (text for text in self.read_scripts(command).values() if not _BRANCHES.search(text))
+        # One of supervisord's programs may idle.
+        named = {} if "supervisord" in command else self._read_named_scripts(command)
+        scripts = (text for text in named.values() if not _BRANCHES.search(text))
         sign = DEVELOPMENT_COMMAND.search("\n".join((command, *scripts)))
         return sign[0] if sign else ""
 
@@ -158,7 +180,7 @@ def find_objection(project: ProjectFiles, image: ProjectImage) -> str:
     declared = image.declared
     stage = image.stage
     if declared.context != ".":
-        return f"{declared.named_by} builds it in {declared.context}. Give that directory to --app"
+        return f"{declared.named_by} builds it in {declared.context}, so give that directory to --app"
     if missing := find_missing_source(project, stage):
         return f"it copies {missing}, which the commit lacks in the project's directory"
     if "devcontainers/" in stage.base or DEVELOPMENT_NAME.search(stage.name):

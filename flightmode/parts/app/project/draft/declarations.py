@@ -24,6 +24,7 @@ from flightmode.parts.app.project.draft.declared_variables import (
     translate_addresses,
 )
 from flightmode.parts.app.project.draft.description import ProjectDescription
+from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
 from flightmode.parts.app.project.draft.platform_files import read_document
 from flightmode.parts.app.project.draft.production_compose import ComposeProject, ComposeService
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
@@ -46,6 +47,24 @@ class Declarations:
     processes: list[Process]
     variables: list[DeclaredVariable]
     hosts: Mapping[str, ComposeService]
+    in_image: Mapping[str, str] | None = None
+    """The image's ENV.  None for a build from source."""
+
+    @property
+    def has_redis(self) -> bool:
+        return any(service.kind == "queue" for service in self.hosts.values())
+
+    def apply_to(self, use: EnvVariableUse) -> EnvVariableUse:
+        """In an image, the code gets the declared value, and not its default."""
+        if self.in_image is None:
+            return use
+        declared = next((each for each in self.variables if each.name == use.name), None)
+        if declared is None or declared.is_for_development:
+            value = self.in_image.get(use.name)
+            return replace(use, default=value, is_declared=True) if value and "$" not in value else use
+        if declared.value is None or re.fullmatch(r"\$\{\w+\}", declared.value):
+            return replace(use, is_declared=True)
+        return replace(use, default=declared.text, is_declared=True) if declared.value else use
 
     def find_value(self, name: str) -> str:
         """Return a variable's value for production, or an empty text."""
@@ -68,6 +87,10 @@ def read_declarations(project: ProjectFiles, image: ProjectImage | None, draft: 
         variables += shared
         volumes |= _describe_mounts(project, composed, in_compose, draft)
     draft.left_out += (f"the volume {path} of {source}. {_NO_SHARED_DISK}" for path, source in volumes.items())
+    if image and image.stage.volumes:
+        draft.guesses.append(
+            f"`deploy` refuses the VOLUME of {dockerfile}, unless app.image.disposable_volumes lists it."
+        )
     in_procfile = list(list_procfile_processes(project)) if image else []
     if composed and composed.development_sign:
         draft.left_out.append(
@@ -81,7 +104,8 @@ def read_declarations(project: ProjectFiles, image: ProjectImage | None, draft: 
     variables += _list_manifest_variables(manifest)
     variables.sort(key=lambda variable: variable.is_for_development)
     first = {variable.name: variable for variable in reversed(variables)}
-    return Declarations(processes, [each for each in variables if first[each.name] is each], map_hosts(composed))
+    variables = [each for each in variables if first[each.name] is each]
+    return Declarations(processes, variables, map_hosts(composed), image.stage.env if image else None)
 
 
 def _list_platform_variables(image: ProjectImage) -> Iterator[DeclaredVariable]:

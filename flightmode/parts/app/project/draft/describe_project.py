@@ -6,6 +6,7 @@ A program's text does not tell what its settings become.  So no reader judges th
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
@@ -112,6 +113,9 @@ def describe_image(
     start = image_commands.read_start_text(image, draft)
     chosen = django_settings or declared.find_value(SETTINGS_VARIABLE) or image.stage.env.get(SETTINGS_VARIABLE, "")
     django = find_django(image.files, modules, start, "" if "$" in chosen else chosen, is_image=True)
+    if django is not None:
+        values = {each.name: value for each in declared.variables if (value := declared.find_value(each.name))}
+        django = replace(django, variables={**image.stage.env, **values})
     describe_framework(image, django, modules, packages, draft)
     warn_of_unstarted_work(project, packages, draft, start)
     # An image that installs the project as a package has its modules in a place that no COPY names.
@@ -121,9 +125,7 @@ def describe_image(
     in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, draft)
     _list_other_variables([use for use in variables if use not in in_commands], in_dotenv | set(image.stage.env), draft)
     describe_declared_variables(declared.variables, declared.hosts, draft)
-    if "CELERY_BROKER_URL" in draft.environment and "redis" in draft.python_packages:
-        draft.gaps.append("Celery gets a queue in Redis, but the project does not list redis. Install it in the image.")
-    draft.python_packages = []
+    service_url_variables.warn_of_redis_without_password(draft)
     return draft
 
 
@@ -158,6 +160,7 @@ def _describe_variables(
     read_by_code = {use.name for use in variables}
     in_files = (EnvVariableUse(each.name, default=each.text or None) for each in declared.variables)
     variables += (use for use in (*script_variables, *in_files) if use.name not in read_by_code)
+    variables = list(map(declared.apply_to, variables))
     if django is not None and uses_heroku_helper(django):
         variables += (EnvVariableUse(name) for name in ("DATABASE_URL", "SECRET_KEY"))
     elif "from_prefixed_env()" in source:
@@ -169,8 +172,11 @@ def _describe_variables(
         draft.requires_tls = True
         draft.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
     addresses = translate_addresses(declared.variables, declared.hosts)
-    is_queue_declared = bool(draft.dockerfile) and "{queue.url}" in addresses.values()
-    service_url_variables.describe_redis(variables, packages, source, draft, is_queue_declared=is_queue_declared)
+    if draft.dockerfile:
+        has_redis = declared.has_redis or draft.uses_redis
+        service_url_variables.describe_image_redis(variables, packages, source, addresses, draft, has_redis=has_redis)
+    else:
+        service_url_variables.describe_redis(variables, packages, source, draft)
     describe_declared_addresses(addresses, draft)
     service_url_variables.describe_site(variables, domains, draft)
     production_env_overrides.set_production_variables(variables, source, draft)

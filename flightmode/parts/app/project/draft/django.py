@@ -3,7 +3,8 @@
 import ast
 import posixpath
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Final
 
 from flightmode.parts.app.project.draft import platform_files
@@ -45,6 +46,8 @@ class DjangoProject:
     """That module and those from which it imports, in the order in which their assignments take effect."""
     is_chosen: bool = False
     """Whether a variable names the module, so that manage.py uses it too."""
+    variables: Mapping[str, str] = field(default_factory=dict)
+    """The environment that an image and its Compose file give to the settings."""
 
     @property
     def root(self) -> str:
@@ -197,7 +200,7 @@ def _choose_server(django: DjangoProject, modules: dict[str, ProjectModule], pac
 
 
 def _describe_static(project: ProjectFiles, django: DjangoProject, manage: str, draft: ProjectDescription) -> None:
-    values = evaluate_paths(django.settings)
+    values = evaluate_paths(django.settings, django.variables)
     if uses_heroku_helper(django):
         values |= {"STATIC_ROOT": posixpath.join(ROOT, django.root, "staticfiles")}
     elif django.find_setting("STATIC_ROOT") is None:

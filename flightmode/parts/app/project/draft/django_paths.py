@@ -5,16 +5,16 @@ import posixpath
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from flightmode.parts.app.project.draft.python_modules import ProjectModule, dotted_name
+from flightmode.parts.app.project.draft.python_modules import ProjectModule, dotted_name, read_constant
 
 ROOT: Final = "/release/of/the/project"
 """Stands for the project's directory."""
 _UNCHANGED: Final = ("str", "Path", "PurePath", "abspath", "realpath", "normpath", "fspath")
 
 
-def evaluate_paths(settings: Iterable[ProjectModule]) -> dict[str, str]:
-    """Return the settings whose value is a text or a path that the files alone decide."""
-    values = dict[str, str]()
+def evaluate_paths(settings: Iterable[ProjectModule], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings whose value is a text or a path that the files and the environment's `variables` decide."""
+    values = {f"${name}": value for name, value in variables.items() if "$" not in value}
     for module in settings:
         values["__file__"] = f"{ROOT}/{module.path}"
         for name, node in module.list_assignments():
@@ -43,12 +43,16 @@ def _evaluate_path_node(node: ast.AST, values: Mapping[str, str]) -> str:
             return posixpath.dirname(_evaluate_path_node(inner, values))
         case ast.Subscript(ast.Attribute(inner, "parents"), ast.Constant(int(up))) if up < 9:
             return posixpath.normpath(_evaluate_path_node(inner, values) + "/.." * (up + 1))
+        case ast.Subscript(table, ast.Constant(str(name))) if dotted_name(table).endswith("environ"):
+            return values[f"${name}"]
         case ast.JoinedStr(parts):
             # An unknown start of STATIC_URL is a prefix for sites that are not at the root.
             inner_parts = (getattr(part, "value", part) if hasattr(part, "conversion") else part for part in parts)
             return "".join(
                 "" if dotted_name(part).endswith(".path") else _evaluate_path_node(part, values) for part in inner_parts
             )
+        case ast.BoolOp(ast.Or(), [ast.Call(_, [ast.Constant(str(name))]), *_]) if values.get(f"${name}"):
+            return values[f"${name}"]
         case ast.BoolOp(ast.Or(), [*_, last]):
             return _evaluate_path_node(last, values)
         case ast.Call():
@@ -60,6 +64,8 @@ def _evaluate_call(call: ast.Call, values: Mapping[str, str]) -> str:
     whole = dotted_name(call.func)
     name = whole.rpartition(".")[2]
     if ("env" in whole and name != "Path") or whole == "config":
+        if call.args and (key := f"${read_constant(call.args[0])}") in values:
+            return values[key]
         defaults = [*call.args[1:], *(keyword.value for keyword in call.keywords if keyword.arg == "default")]
         return _evaluate_path_node(defaults[0], values)
     given = [_evaluate_path_node(argument, values) for argument in call.args]

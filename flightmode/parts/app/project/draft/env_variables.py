@@ -33,6 +33,8 @@ class EnvVariableUse:
     """The expression around it, which shows how the value is parsed."""
     is_text: bool = False
     """Whether the text is used as it is, so that "False" would count as true."""
+    is_declared: bool = False
+    """Whether the image or a file for production sets it.  `default` then is that value."""
 
     @property
     def setting_name(self) -> str:

@@ -66,6 +66,9 @@ def _find_objection(project: ProjectFiles, image: ProjectImage, process: Process
         return ""
     if process.role == "web" and not _lacks_command(image):
         return "the image starts its own web server"
+    named = filter(project.has_file, re.findall(r"[\w./-]+", process.command))
+    if missing := next((path for path in named if not image.files.has_file(path)), ""):
+        return f"the image's WORKDIR has no {missing}"
     return "" if _is_project_in_workdir(project, image) else "the project's files are not in the image's WORKDIR"
 
 

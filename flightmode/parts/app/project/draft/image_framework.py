@@ -3,7 +3,8 @@
 import re
 from typing import Final
 
-from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
+from flightmode.model.app.image_release import IMAGE_COMMAND
+from flightmode.parts.app.project.draft.choose_dockerfile import MENTIONS_FILE, ProjectImage
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.django import (
     NOT_FOR_PRODUCTION,
@@ -14,18 +15,29 @@ from flightmode.parts.app.project.draft.django import (
 )
 from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
 from flightmode.parts.app.project.draft.image_commands import read_start_text
+from flightmode.parts.app.project.draft.procfile import SCHEDULER
 from flightmode.parts.app.project.draft.python_modules import ProjectModule, find_module
 from flightmode.parts.app.project.draft.value_kinds import contains_secret
+from flightmode.parts.app.project.rules.dockerfile import format_command, split_words
 
 _MIGRATES: Final = re.compile(
     r"(manage(\.py)?|django-admin) migrate\b|\bdb upgrade\b|\balembic\b.*\bupgrade\b|\bdb:migrate"
 )
 _COLLECTS: Final = re.compile("collectstatic|digest compile")
 _PLAIN_COLLECTSTATIC: Final = re.compile(
-    r"""(?m)(?:^|&&|;|-c ["'])\s*((?:[\w./-]+ +)*?([\w./-]*manage\.py) +collectstatic(?: +[\w=.-]+)*)"""
+    r"""(?m)(?:^|&&|;|-c ["'])\s*((?:(?:[\w./-]+|"\$\w+") +)*?([\w./-]*manage\.py) +collectstatic(?: +[\w=.-]+)*)"""
 )
-_PREPARES_FILE: Final = re.compile(r"\s*(chmod|chown|sed|dos2unix|cp|mv|ln|install|echo|printf) ")
-"""These name a script or a command, and don't run it."""
+_PLAIN_COMMAND: Final = re.compile(r"(?!(if|while|until|exec) )[\w./][\w./= -]*")
+_PREPARES_NOTHING: Final = re.compile(
+    r"((then|else|do) +)?(set -.*|(echo|sleep|if|while|until) [^>]*|[\w./ -]*(collectstatic|wait.for).*)?"
+    r"|then|else|fi|do|done"
+)
+"""A step of a start script on which a later one does not depend, once the database is there."""
+_RUNS_ARGUMENTS: Final = re.compile(r'(?m)^\s*(exec )?((gosu|su-exec) \S+ )?"?\$\{?@\}?"?\s*$')
+_SPEAKS_NO_HTTP: Final = re.compile(
+    r"(?m)\buwsgi (?!.*--(http|ini|protocol))(.* )?(-s|--socket|--uwsgi-socket)[ =]\S+"
+    r"|\bgunicorn (?!.*(-b|--bind)[ =](?!\W?unix:)).*(-b|--bind)[ =]\W?unix:\S+"
+)
 
 
 def describe_framework(
@@ -49,7 +61,11 @@ def describe_framework(
         )
     start = read_start_text(image, draft)
     _describe_static(image, start, usual, draft)
-    if _MIGRATES.search(start) and not draft.migrate:
+    _warn_of_start(start, draft)
+    if not draft.migrate and (step := _find_start_migration(image, draft)):
+        draft.migrate.append(step)
+        draft.guesses.append("The image's start migrates. app.migrate does so first, so that no two machines do.")
+    elif _MIGRATES.search(start) and not draft.migrate:
         draft.lacks_migration = (
             "The image's start migrates, and two machines may do that at the same moment. "
             "Write the same step into app.migrate, which runs once before them."
@@ -61,6 +77,49 @@ def describe_framework(
         )
     elif not draft.migrate:
         draft.guesses.append("Left to you: app.migrate, if the application has migrations.")
+
+
+def _warn_of_start(start: str, draft: ProjectDescription) -> None:
+    """Name what works only behind Compose's proxy, or on one machine."""
+    if (listens := _SPEAKS_NO_HTTP.search(start)) and not re.search(r"\b(nginx|caddy)\b", start):
+        draft.start_gaps.append(
+            f"`{listens[0]}` serves no HTTP on a TCP port, so the web entry can't reach it. "
+            "Use `--http-socket :$PORT` for uWSGI, or `--bind :$PORT` for gunicorn."
+        )
+    # A script that a declared scheduler also runs chooses one program by its arguments.
+    if not draft.run_once and SCHEDULER.search(MENTIONS_FILE.sub("", start)):
+        draft.start_gaps.append(
+            "The image's start seems to run a scheduler, so each machine would send every scheduled task. "
+            "Move the scheduler from there to [app.workers], and list it in app.run_once."
+        )
+
+
+def _find_start_migration(image: ProjectImage, draft: ProjectDescription) -> str:
+    """Return the migration of the ENTRYPOINT or of the web command, if it works as a command of its own."""
+    entrypoint = format_command(image.stage.entrypoint) if draft.entrypoint is None else ""
+    web = format_command(image.stage.cmd) if draft.command == IMAGE_COMMAND else draft.command
+    for command in (entrypoint, web):
+        line = format_command(tuple(split_words(command))) if re.match(r"\S*sh -c ", command) else command
+        first_word = re.sub(r"^(\S*/)?(ba)?sh ", "", line).partition(" ")[0]
+        script = image.read_scripts(line).get(first_word, line)
+        if command == entrypoint and re.search(r"\$\{?[@*#1]", script) and not _RUNS_ARGUMENTS.search(script):
+            # app.migrate would pass through this ENTRYPOINT, which may take it for the server's options.
+            return ""
+        if step := _find_plain_migration(script):
+            return step
+    return ""
+
+
+def _find_plain_migration(script: str) -> str:
+    """Return a script's migration, if it runs under no condition and needs no earlier step, such as a `cd`."""
+    depth = 0
+    for step in map(str.strip, re.split(r"\n|&&|;", script)):
+        if _MIGRATES.search(step) and not MENTIONS_FILE.match(step):
+            return step if not depth and _PLAIN_COMMAND.fullmatch(step) and not contains_secret(step) else ""
+        if not _PREPARES_NOTHING.fullmatch(step):
+            return ""
+        depth += bool(re.match(r"((then|else|do) +)?(if|while|until) ", step)) - (step in ("fi", "done"))
+    return ""
 
 
 def _describe_settings(
@@ -92,16 +151,21 @@ def _describe_settings(
         usual.build = [f"{command} --settings {django.name}" for command in usual.build]
 
 
+def _works_outside_script(image: ProjectImage, command: str, manage: str) -> bool:
+    has_variables = all(name in image.stage.env for name in re.findall(r"\$(\w+)", command))
+    return has_variables and bool(image.read_file(manage)) and not contains_secret(command)
+
+
 def _describe_static(image: ProjectImage, start: str, usual: ProjectDescription, draft: ProjectDescription) -> None:
     """The entry takes static files from the built release.  So if the start collects them, the build does so too."""
     runs = [run for stage in image.stage.list_needed_stages() for run in stage.runs]
-    calls = [call for run in runs for call in re.split(r"&&|;|\n", run) if not _PREPARES_FILE.match(call)]
+    calls = [call for run in runs for call in re.split(r"&&|;|\n", run) if not MENTIONS_FILE.match(call)]
     built = "\n".join((*calls, *(text for call in calls for text in image.read_scripts(call).values())))
     declared = "\n".join((start, *draft.migrate))
     step = _PLAIN_COLLECTSTATIC.search(declared)
     if not any(map(_COLLECTS.search, usual.build)) or _COLLECTS.search(built):
         draft.static = usual.static
-    elif step and usual.static and image.files.has_file(step[2]) and not contains_secret(step[1]):
+    elif step and usual.static and _works_outside_script(image, step[1], step[2]):
         command = re.sub(r"^((then|do|else|exec) +)+", "", step[1])
         draft.build = [command if re.search("--no-?input", command) else f"{command} --noinput"]
         draft.static = usual.static

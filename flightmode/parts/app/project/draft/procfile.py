@@ -19,7 +19,7 @@ _FOR_DEVELOPMENT: Final = re.compile(r"\brunserver|\bflask\b.* run\b|\bfastapi d
 _RUNNER: Final = re.compile(r"(?<![\w/-])(?:poetry|pipenv|pdm|uv) run (?:--(?:frozen|no-\w+) )*")
 _BUILDPACK: Final = re.compile(r"(?:\./)?(bin/start-[\w-]+) ")
 _SCHEDULER_NAME: Final = re.compile(r"clock|beat|schedul|cron")
-_SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
+SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
 _SCRIPT: Final = re.compile(r"(?:(?:/usr)?(?:/bin/)?(?:ba)?sh +)?([\w.][\w./-]*)")
 _NEEDS_PATH: Final = re.compile(r"\bpython[\d.]* (-u )?\w\S*/\S+\.py|\b(alembic|django-admin) ")
 _BINDS: Final = {
@@ -98,7 +98,7 @@ def add_worker(draft: ProjectDescription, name: str, command: str) -> None:
         # A file in the home would outlast a move, and repeat tasks when the worker comes back.
         command += " --schedule ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}"
     draft.workers[name] = command
-    if _SCHEDULER_NAME.search(name) or _SCHEDULER.search(command):
+    if _SCHEDULER_NAME.search(name) or SCHEDULER.search(command):
         draft.run_once.append(name)
         draft.guesses.append(f"The worker {name} is a scheduler, so it runs on one machine only.")
 

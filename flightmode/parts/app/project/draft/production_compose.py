@@ -109,9 +109,7 @@ class ComposeService:
         if DEVELOPMENT_NAME.search(self.target):
             return f"target: {self.target}"
         mounts = ((source, target) for target, source in self.read_table("volumes").items() if source.startswith("."))
-        return next(
-            (f"{source}:{target}" for source, target in mounts if self.locate(source) == self.context), ""
-        )
+        return next((f"{source}:{target}" for source, target in mounts if self.locate(source) == self.context), "")
 
 
 @dataclass(frozen=True, slots=True)

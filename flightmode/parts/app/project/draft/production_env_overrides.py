@@ -25,7 +25,7 @@ _STAGE: Final = re.compile(r"((DJANGO|FLASK|FASTAPI|APP)_)?(ENV|ENVIRONMENT|STAG
 def set_production_variables(variables: Sequence[EnvVariableUse], source: str, draft: ProjectDescription) -> None:
     """Switch debugging off, choose production's configuration, and name the keys to generate.
 
-    An image chooses its own configuration.
+    An image chooses its own configuration, and gets a password only in place of one that it has or needs.
     """
     for variable in variables:
         if variable.name in draft.environment or variable.name in draft.generated:
@@ -33,7 +33,9 @@ def set_production_variables(variables: Sequence[EnvVariableUse], source: str, d
         # Inside another setting, such as STORAGES, it is the key of somebody else's service.
         is_own = variable.setting_name == "SECRET_KEY" and variable.keys[:-1] in ((), ("config",), ("conf",))
         if _RANDOM.fullmatch(variable.name) or is_own:
-            if not variable.name.endswith(("_FILE", "_PATH")):
+            is_unset = not (variable.default or variable.is_required or variable.is_declared)
+            is_spare = draft.dockerfile and is_unset and variable.name.endswith("PASSWORD")
+            if not is_spare and not variable.name.endswith(("_FILE", "_PATH")):
                 draft.generated.append(variable.name)
         elif draft.dockerfile and not variable.name.endswith("DEBUG"):
             continue

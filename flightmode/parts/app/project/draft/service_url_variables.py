@@ -24,6 +24,7 @@ _QUEUES: Final = frozenset(("celery", "rq", "django-rq", "dramatiq", "huey", "ar
 _RESULTS_IN_REDIS: Final = re.compile(
     r"""(?i:backend)["'\]]*\s*[=:]\s*["']redis://|(?i:result_backend)["'\]]*\s*[=:].*REDIS_UR"""
 )
+_QUEUE_SETTING: Final = re.compile(r"(BROKER(_URL)?|RESULT_BACKEND)$")
 _HAS_CACHE: Final = re.compile(r"RedisCache|django_redis|CACHE_REDIS_|RedisBackend")
 _URL_WITHOUT_DATABASE: Final = "redis://:{cache.password}@{cache.host}:{cache.port}"
 _OWN: Final = r"(DJANGO_|FLASK_|APP_)?"
@@ -107,47 +108,94 @@ def choose_url_scheme(packages: frozenset[str], source: str) -> str:
 
 
 def describe_redis(
-    variables: Sequence[EnvVariableUse],
-    packages: frozenset[str],
-    source: str,
-    draft: ProjectDescription,
-    *,
-    is_queue_declared: bool,
+    variables: Sequence[EnvVariableUse], packages: frozenset[str], source: str, draft: ProjectDescription
 ) -> None:
-    """Point the variables at the queue and the cache, if the project can't do without Redis.
-
-    With `is_queue_declared`, the project has its own variable for the queue, and gets no other.
-    """
-    redis_variables = [use for use in variables if re.search("REDIS|VALKEY|CACHE_URL", use.name)]
-    is_expected = any(
-        use.is_required or re.match(r"redis|localhost|127\.", use.default or "") for use in redis_variables
-    )
+    """For a build from source: point the variables at the queue and the cache, if it can't do without Redis."""
     has_queue = bool(packages & _QUEUES)
-    if not (has_queue or is_expected or "channels-redis" in packages):
+    if not (has_queue or any(map(_expects_redis, _list_redis_variables(variables))) or "channels-redis" in packages):
         return
-    cache_names = _list_cache_variables(redis_variables)
-    values = dict[str, str]()
-    for variable in variables:
-        if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", variable.name) and has_queue:
-            is_redis = "BROKER" in variable.name or "redis" in (variable.default or "redis")
-            values |= {variable.name: "{queue.url}"} if is_redis else {}
-        elif variable in redis_variables and (part := _classify_redis_part(variable.name)):
-            service = "cache" if variable.name in cache_names else "queue"
-            is_prefix = part == "url" and _appends_database(variable.name, source)
-            values[variable.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
-    # Celery and RQ read these themselves.
-    if "celery" in packages and not is_queue_declared:
-        values["CELERY_BROKER_URL"] = "{queue.url}"
-        if _RESULTS_IN_REDIS.search(source):
-            values["CELERY_RESULT_BACKEND"] = "{queue.url}"
-    if "rq" in packages and not is_queue_declared:
-        values["RQ_REDIS_URL"] = _choose_rq_url(values)
-    draft.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
+    values = _choose_redis_values(variables, source)
+    for use in variables:
+        if has_queue and _QUEUE_SETTING.search(use.name) and ("BROKER" in use.name or _may_be_redis(use)):
+            values[use.name] = "{queue.url}"
+    values |= _choose_library_values(values, packages, source)
     if "celery" in packages:
         # Since kombu 5.7, only its extra `redis` brings both.  That extra's pins could clash with a lock file.
         draft.python_packages += (package for package in ("redis", "packaging") if package not in packages)
+    _use_redis(values, variables, source, draft)
+
+
+def describe_image_redis(
+    variables: Sequence[EnvVariableUse],
+    packages: frozenset[str],
+    source: str,
+    addresses: Mapping[str, str],
+    draft: ProjectDescription,
+    *,
+    has_redis: bool,
+) -> None:
+    """Replace only a Redis that the project declares, or that a variable expects.  Another broker stays.
+
+    `has_redis` says that it declares one, and `addresses` are the declared variables that lead to a store.
+    """
+    queue_variables = [use for use in variables if packages & _QUEUES and _QUEUE_SETTING.search(use.name)]
+    others = {use.name for use in queue_variables if not _may_be_redis(use)}
+    queue_variables = [use for use in queue_variables if use.name not in others]
+    if not has_redis and not any(map(_expects_redis, (*_list_redis_variables(variables), *queue_variables))):
+        return
+    values = _choose_redis_values(variables, source) | {use.name: "{queue.url}" for use in queue_variables}
+    is_written_out = has_redis and re.search(r"""(?i)broker\w*["'\]]*\s*[=:]\s*["']redis://""", source)
+    has_address = any(value.startswith(("{queue.", "{cache.", "redis:")) for value in {**addresses, **values}.values())
+    if not others and (is_written_out or not has_address):
+        values |= _choose_library_values(values, packages, source)
+    if values or has_address:
+        _use_redis(values, variables, source, draft)
+
+
+def _list_redis_variables(variables: Sequence[EnvVariableUse]) -> list[EnvVariableUse]:
+    return [use for use in variables if re.search("REDIS|VALKEY|CACHE_URL", use.name)]
+
+
+def _expects_redis(variable: EnvVariableUse) -> bool:
+    return variable.is_required or bool(re.match(r"redis|localhost|127\.", variable.default or ""))
+
+
+def _may_be_redis(variable: EnvVariableUse) -> bool:
+    return "redis" in (variable.default or "redis")
+
+
+def _choose_redis_values(variables: Sequence[EnvVariableUse], source: str) -> dict[str, str]:
+    """Return a value for each variable that is named for a part of Redis's address."""
+    redis_variables = _list_redis_variables(variables)
+    cache_names = _list_cache_variables(redis_variables)
+    values = {}
+    for variable in redis_variables:
+        if part := _classify_redis_part(variable.name):
+            service = "cache" if variable.name in cache_names else "queue"
+            is_prefix = part == "url" and _appends_database(variable.name, source)
+            values[variable.name] = _URL_WITHOUT_DATABASE if is_prefix else f"{{{service}.{part}}}"
+    return values
+
+
+def _choose_library_values(values: Mapping[str, str], packages: frozenset[str], source: str) -> dict[str, str]:
+    """Celery and RQ read these themselves.  Celery's replace an address that the code spells out."""
+    own = {}
+    if "celery" in packages:
+        own["CELERY_BROKER_URL"] = "{queue.url}"
+        if _RESULTS_IN_REDIS.search(source):
+            own["CELERY_RESULT_BACKEND"] = "{queue.url}"
+    if "rq" in packages:
+        own["RQ_REDIS_URL"] = _choose_rq_url(values)
+    return own
+
+
+def _use_redis(
+    values: Mapping[str, str], variables: Sequence[EnvVariableUse], source: str, draft: ProjectDescription
+) -> None:
+    draft.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
     draft.uses_redis = True
     draft.guesses.append("The project uses Redis or a task queue, so the cluster gets [cache].")
+    cache_names = _list_cache_variables(_list_redis_variables(variables))
     general_names = list_general_cache_variables(values)
     if general_names and cache_names.issuperset(general_names):
         # Other code may get the cache's connection, or read that variable later.
@@ -159,6 +207,20 @@ def describe_redis(
         draft.guesses.append(
             "Your cache seems to share its Redis address with other data, so nothing there is evicted, and "
             '`cache.clear()` may be refused. Give it its own address: "LOCATION": os.environ["CACHE_URL"].'
+        )
+
+
+def warn_of_redis_without_password(draft: ProjectDescription) -> None:
+    """Compose's Redis mostly has no password, so a project may read only its host."""
+    in_redis = {name: text for name, text in draft.environment.items() if re.search(r"\{(queue|cache)\.", text)}
+    has_password = any(".password}" in text for text in in_redis.values())
+    # A URL of the same family, such as REDIS_URL beside REDIS_HOST, usually takes precedence.
+    with_url = {name.rpartition("_")[0] for name, text in in_redis.items() if ".url}" in text}
+    hosts = [name for name, text in in_redis.items() if ".host}" in text and name.rpartition("_")[0] not in with_url]
+    if hosts and not has_password:
+        draft.start_gaps.append(
+            f"{hosts[0]} leads to [cache], which needs a password, and no variable for that was found. "
+            "Make the code read the whole address from QUEUE_URL or CACHE_URL."
         )
 
 
@@ -189,26 +251,32 @@ def _classify_redis_part(name: str) -> str:
 
 
 def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], draft: ProjectDescription) -> None:
-    """Tell the application its own names."""
+    """Tell the application its own names.  In an image, a variable that is optional and unset stays so."""
     origins = [f"https://{domain}" for domain in domains]
     host = min(domains, key=is_wildcard, default="").removeprefix("*.")
     for variable in variables if domains else ():
         names = f"{variable.name} {variable.setting_name}"
         is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", variable.default or "")
+        is_wanted = not draft.dockerfile or bool(variable.default) or variable.is_required or variable.is_declared
+        is_declared_url = variable.is_declared and (variable.default or "").startswith("http")
         if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in variable.name:
             draft.environment[variable.name] = _format_list_value(variable, [domain.lstrip("*") for domain in domains])
         elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
             draft.environment[variable.name] = _format_list_value(variable, origins)
-        elif re.fullmatch(_SITE_URL, variable.name) or (variable.name == "FRONTEND_HOST" and is_local):
-            if is_local or not variable.default:
+        elif not is_wanted:
+            continue
+        elif re.fullmatch(_SITE_URL, variable.name) or (
+            variable.name == "FRONTEND_HOST" and (is_local or is_declared_url)
+        ):
+            if is_local or is_declared_url or not variable.default:
                 draft.environment[variable.name] = f"https://{host}"
-        elif variable.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")):
+        elif variable.name.endswith(("SESSION_COOKIE_SECURE", "CSRF_COOKIE_SECURE")) and not draft.dockerfile:
             if secure := {"False": "True", "false": "true", "0": "1"}.get(variable.default or ""):
                 draft.environment[variable.name] = secure
         elif re.fullmatch(_SITE_NAME, variable.name) or (
             variable.name == "SERVER_NAME" and "localhost" in variable.code
         ):
-            draft.environment[variable.name] = f"https://{host}" if is_local else host
+            draft.environment[variable.name] = f"https://{host}" if is_local or is_declared_url else host
 
 
 def _format_list_value(variable: EnvVariableUse, items: Sequence[str]) -> str:

@@ -34,9 +34,32 @@ def test_a_start_script_runs_as_written() -> None:
     script = "#!/bin/bash\n./manage.py migrate\npython alerts.py &\ngunicorn site_.wsgi &\nwait -n"
     files = {"Dockerfile": f"{BASE}CMD ./go.sh", "go.sh": script, "uwsgi.ini": "attach-daemon = ./manage.py send"}
     draft = draft_image(DJANGO | files)
-    assert (draft.command, draft.entrypoint, draft.migrate, draft.workers) == ("{cmd}", None, [], {})
-    assert (said(draft), "start migrates" in draft.lacks_migration) == ("", True)
-    assert not draft_image(DJANGO | files | {"Procfile": "release: ./manage.py migrate"}).lacks_migration
+    assert (draft.command, draft.entrypoint, draft.workers) == ("{cmd}", None, {})
+    assert (said(draft), draft.migrate, draft.lacks_migration) == ("", ["./manage.py migrate"], "")
+
+
+@pytest.mark.parametrize(
+    ("start", "script", "is_copied"),
+    [
+        ('ENTRYPOINT ["./go.sh"]', 'set -e\nwhile ! nc -z $H 1; do sleep 1; done\n{}\nexec "$@"', True),
+        ('ENTRYPOINT ["/enter"]\nCMD ["bash", "go.sh"]', "{} && serve", True),
+        ("ENV PATH=/app:$PATH\nWORKDIR /app/site_\nCMD go.sh", "{}\nserve", True),
+        ('CMD ["sh", "-c", "./manage.py migrate && serve"]', "", True),
+        ("CMD ./go.sh", 'if [ "$UP" ]; then\n{}\nfi', False),
+        ("CMD ./go.sh", '[ "$UP" ] && {}', False),
+        ("CMD ./go.sh", "until {}; do sleep 1; done", False),
+        ("CMD ./go.sh", ". venv/bin/activate\n{}", False),
+        ("CMD ./go.sh", "./manage.py makemigrations\n{}", False),
+        ('ENTRYPOINT ["./go.sh"]', '{}\nexec gunicorn a "$@"', False),
+        ("CMD poetry run ./go.sh", "{}", False),
+        ("CMD cd site_ && /app/go.sh", "{}", False),
+    ],
+)
+def test_a_starts_migration_is_copied_only_if_it_works_alone(start: str, script: str, is_copied: bool) -> None:
+    files = {"Dockerfile": f"{BASE}{start}", "go.sh": script.format("./manage.py migrate")}
+    draft = draft_image(DJANGO | files)
+    assert draft.migrate == ["./manage.py migrate"] * is_copied
+    assert ("start migrates" in draft.lacks_migration) != is_copied
 
 
 def test_static_files_that_the_start_collects_are_served() -> None:
@@ -394,3 +417,111 @@ def test_only_a_default_with_a_colon_replaces_an_empty_value() -> None:
 def test_a_service_that_the_file_for_production_lacks_is_named() -> None:
     draft = draft_image({"compose.yaml": f"{WEB}  jobs: {{build: ., command: ./jobs}}", "compose.prod.yaml": WEB})
     assert (draft.workers, "jobs of compose.yaml" in said(draft)) == ({}, True)
+
+
+def test_a_complete_file_for_production_takes_no_build_argument_of_the_usual_one() -> None:
+    usual = "services:\n  web: {build: {context: ., args: [DEV=true]}}"
+    assert not draft_image({"compose.yaml": usual, "compose.prod.yaml": WEB}).image_options
+
+
+@pytest.mark.parametrize(
+    ("code", "service", "expected"),
+    [
+        ("", "", {}),
+        ('B = os.getenv("CELERY_BROKER_URL", "amqp://")', f"\n{STORES}", {}),
+        ('B = os.getenv("BROKER_URL")', "environment: ['BROKER_URL=sqs://']", {"BROKER_URL": "sqs://"}),
+        ('B = os.environ["BROKER_URL"]', "", {"BROKER_URL": "{queue.url}"}),
+        ('B = os.getenv("REDIS_URL")', f"env_file: live.env\n{STORES}", {"REDIS_URL": "{queue.url}"}),
+        ('BROKER_URL = "redis://kv"', f"\n{STORES}", {"CELERY_BROKER_URL": "{queue.url}"}),
+        (
+            'R = os.getenv("CELERY_RESULT_BACKEND")',
+            f"environment: [CELERY_RESULT_BACKEND=django-db, 'BUS=redis://kv']\n{STORES}",
+            {"CELERY_RESULT_BACKEND": "django-db", "BUS": "{queue.url}"},
+        ),
+    ],
+)
+def test_an_image_gets_a_broker_only_in_place_of_its_redis(code: str, service: str, expected: dict[str, str]) -> None:
+    files = {"requirements.txt": "celery\nredis", "conf.py": code, "compose.yaml": f"{WEB}    {service}"}
+    draft = draft_image(files)
+    assert (draft.environment, draft.uses_redis) == (expected, "{queue.url}" in expected.values())
+
+
+@pytest.mark.parametrize(
+    ("other", "is_named"), [("BUS=redis://kv", True), ("KV_URL=redis://kv", False), ("KV_PASSWORD=a", False)]
+)
+def test_a_redis_without_a_variable_for_its_password_is_named(other: str, is_named: bool) -> None:
+    draft = draft_image({"compose.yaml": f"{WEB}    environment: [KV_HOST=kv, '{other}']\n{STORES}"})
+    assert ("KV_HOST leads to [cache], which needs a password" in said(draft)) == is_named
+
+
+@pytest.mark.parametrize(
+    ("files", "is_generated"),
+    [
+        ({}, False),
+        ({"compose.yaml": f"{WEB}    environment: ['ADMIN_PASSWORD=${{P:-}}']"}, False),
+        ({"compose.yaml": f"{WEB}    environment: ['ADMIN_PASSWORD=${{P}}']"}, True),
+        ({"compose.yaml": f"{WEB}    environment: [ADMIN_PASSWORD=admin]"}, True),
+        ({"Dockerfile": f"{SERVES}ENV ADMIN_PASSWORD=admin"}, True),
+        ({"conf.py": 'P = os.getenv("ADMIN_PASSWORD", "admin")'}, True),
+        ({"conf.py": 'P = os.environ["ADMIN_PASSWORD"]'}, True),
+    ],
+)
+def test_an_image_gets_a_password_only_if_it_has_or_needs_one(files: dict[str, str], is_generated: bool) -> None:
+    draft = draft_image({"conf.py": 'P = os.getenv("ADMIN_PASSWORD")'} | files)
+    assert draft.generated == ["ADMIN_PASSWORD"] * is_generated
+
+
+def test_an_image_keeps_its_optional_settings() -> None:
+    code = """
+PREFIX = os.getenv("BASE_URL")
+SITE = os.getenv("SITE_URL")
+SECURE = os.getenv("SESSION_COOKIE_SECURE", "False")
+DEBUG = env.bool("DEBUG", False)
+"""
+    compose = f"{WEB}    environment: ['SITE_URL=https://old.test', DEBUG=true]"
+    draft = draft_image({"conf.py": code, "compose.yaml": compose})
+    assert draft.environment == {"SITE_URL": "https://a.test", "DEBUG": "false"}
+
+
+@pytest.mark.parametrize("root", ['os.getenv("ASSETS")', 'os.environ["ASSETS"]', 'os.getenv("ASSETS") or "/other"'])
+@pytest.mark.parametrize("command", ["python /app/manage.py", 'su-exec "$OWNER" ./manage.py'])
+def test_static_files_are_served_from_the_folder_that_the_image_sets(root: str, command: str) -> None:
+    files = {
+        "Dockerfile": f"{BASE}ENV ASSETS=/www OWNER=jo\nCMD ./go.sh",
+        "go.sh": "./prepare.sh\nserve",
+        "prepare.sh": f"{command} collectstatic --noinput",
+        "site_/settings.py": f"{DJANGO['site_/settings.py']}STATIC_ROOT = {root}",
+    }
+    draft = draft_image(DJANGO | files)
+    assert (draft.build, draft.static) == ([f"{command} collectstatic --noinput"], {"/static/": "/www"})
+
+
+def test_the_programs_of_supervisord_count_as_the_start() -> None:
+    programs = ('sh -c "./manage.py collectstatic && gunicorn -b :7000 a"', "celery -A a beat", "sleep infinity")
+    files = {
+        "Dockerfile": f"{BASE}COPY run.conf /etc/\nCMD supervisord -c /etc/run.conf",
+        "run.conf": "".join(f"[program:p{number}]\ncommand={text}\n" for number, text in enumerate(programs)),
+    }
+    draft = draft_image(DJANGO | files)
+    assert (draft.build, draft.port) == (["./manage.py collectstatic --noinput"], 7000)
+    assert "each machine would send every scheduled task" in said(draft)
+
+
+@pytest.mark.parametrize(
+    ("command", "is_named"),
+    [
+        ("uwsgi --socket :9000 --module a", True),
+        ("gunicorn a --bind unix:/run/a.sock", True),
+        ("uwsgi --socket :9000 --http :8000", False),
+        ("gunicorn a --bind unix:/run/a.sock --bind :8000", False),
+        ("nginx && uwsgi --socket :9000", False),
+    ],
+)
+def test_a_server_that_only_composes_proxy_can_reach_is_named(command: str, is_named: bool) -> None:
+    assert ("serves no HTTP" in said(draft_image({"Dockerfile": f"{BASE}CMD {command}"}))) == is_named
+
+
+def test_a_process_of_the_procfile_whose_file_is_elsewhere_in_the_image_is_named() -> None:
+    files = {"Dockerfile": SERVES.replace("COPY . .", "COPY back ."), "back/up.py": "", "back/a": "", "a": ""}
+    draft = draft_image(files | {"Procfile": "release: python back/up.py"})
+    assert (draft.migrate, "has no back/up.py" in said(draft)) == ([], True)
