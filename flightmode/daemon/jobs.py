@@ -26,7 +26,7 @@ if __name__ == "__main__":
 from flightmode.agent.clock import SystemClock
 from flightmode.daemon.startup.json_logging import configure_json_logging
 from flightmode.errors import FlightmodeError
-from flightmode.model.app.app_paths import BOOT_HOLD
+from flightmode.model.app.app_paths import BOOT_HOLD, PRODUCTION
 from flightmode.model.app.database_url import strip_sqlalchemy_driver
 from flightmode.model.app.jobs import JobRunnerSettings, ScheduledJob
 from flightmode.parts.jobs.postgres.claims import PostgresJobClaims
@@ -77,9 +77,14 @@ async def _supervise_in_subprocess(path: Path, job: ScheduledJob) -> None:
         await asyncio.sleep(0.2)
 
 
-def has_usable_release(settings: JobRunnerSettings, hold_file: str = BOOT_HOLD) -> bool:
-    """Whether jobs may start here.  After a boot, the release must first be known as the wanted one."""
-    return os.path.isdir(settings.release) and not os.path.exists(hold_file)
+def has_usable_release(
+    settings: JobRunnerSettings, hold_file: str = BOOT_HOLD, first_start_marker: str = PRODUCTION.first_start_marker
+) -> bool:
+    """Whether jobs may start here.
+
+    After a boot, the release must first be known as the wanted one.  A new image's start script may be migrating.
+    """
+    return os.path.isdir(settings.release) and not any(map(os.path.exists, (hold_file, first_start_marker)))
 
 
 async def run_job_runner(path: Path, settings: JobRunnerSettings, claims: PostgresJobClaims) -> None:

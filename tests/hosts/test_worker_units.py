@@ -122,7 +122,7 @@ def test_after_a_boot_the_workers_wait_but_no_command_does(hosts: Hosts) -> None
     hosts.ssh("a", f"! {mail_runs}")
     assert list_exits(hosts, "send-mail") == []
     switch = switch_release(parse_config(TEXT + APP), "r")
-    hosts.ssh("a", switch.partition("systemctl restart")[0])
+    hosts.ssh("a", switch.partition("if ! $starts_alone")[0])
     hosts.until_true("a", mail_runs, within_s=30)
 
 

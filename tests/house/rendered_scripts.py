@@ -207,8 +207,15 @@ def _render_deploy(config: Config) -> Iterator[str]:
         image_scripts.load_release(config, RELEASE),
         image_scripts.copy_static_folders(config, [RELEASE], RELEASE, "setting"),
         run_probe(config, RELEASE, b"zip", ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60)),
+        run_probe(
+            config,
+            RELEASE,
+            b"zip",
+            ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60, runs_entrypoint=True),
+        ),
         run_migration(config, RELEASE, "1"),
         switch_release(config, RELEASE),
+        switch_release(config, RELEASE, is_first_start=True),
         stop_app(config),
         check_health(config, within_s=5, is_steady=False),
     )

@@ -10,7 +10,7 @@ import sys
 import tarfile
 from collections.abc import Iterator
 from ctypes.util import find_library
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 import psycopg
@@ -20,7 +20,7 @@ from bench.harness.ports import free_port
 from flightmode.model.app.uploads import VARIABLES
 from flightmode.parts.app.release.archive import IMAGE_FILE
 from flightmode.parts.app.release.check.check_release import parse_facts
-from flightmode.parts.app.release.check.probe.facts import ReleaseProbeRequest
+from flightmode.parts.app.release.check.probe.facts import CLUSTER_URL_VARIABLE, ReleaseFacts, ReleaseProbeRequest
 from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
 from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe
@@ -102,6 +102,7 @@ class Release:
     load_s: float = 120
     is_image: bool = False
     python: str = sys.executable
+    entrypoint: tuple[str, ...] = ()
 
     def check(self, command: str, files: dict[str, str], **variables: str) -> tuple[str, str]:
         """Return the sure findings, and the others."""
@@ -121,13 +122,20 @@ class Release:
             del given["VIRTUAL_ENV"]
         sandbox = ["unshare", "-rm", "sh", "-ec", 'mount -o bind,ro "$0" "$0"; cd "$0"; exec "$@"', str(home)]
         words = [*sandbox, "setpriv", "--bounding-set=-all", "env", f"PATH={variables.pop('PATH', os.defpath)}"]
-        words += [self.python, str(probe), json.dumps(asdict(request))]
-        ran = subprocess.run(words, env=given | {"SECRET_KEY": KEY} | variables, capture_output=True, text=True)
-        assert (ran.returncode, ran.stderr) == (0, "")
-        assert KEY[:12] not in ran.stdout
-        assert KEY[::-1][:12] not in ran.stdout
-        setup = ReleaseSetup(request.domains, "/home", "app.env", environment=variables)
-        found = judge_release([parse_facts("ams", ran.stdout)], setup)
+
+        def ask(request: ReleaseProbeRequest) -> ReleaseFacts:
+            through = ["env", f"{CLUSTER_URL_VARIABLE}={self.url}", *self.entrypoint] if request.runs_entrypoint else []
+            arguments = [*words, *through, self.python, str(probe), json.dumps(asdict(request))]
+            ran = subprocess.run(arguments, env=given | {"SECRET_KEY": KEY} | variables, capture_output=True, text=True)
+            assert (ran.returncode, ran.stderr) == (0, "")
+            assert KEY[:12] not in ran.stdout
+            assert KEY[::-1][:12] not in ran.stdout
+            return parse_facts("ams", ran.stdout)
+
+        facts = ask(replace(request, entrypoint=list(self.entrypoint), is_image_command=True))
+        if facts.needs_entrypoint:
+            facts = ask(replace(request, entrypoint=list(self.entrypoint), runs_entrypoint=True))
+        found = judge_release([facts], ReleaseSetup(request.domains, "/home", "app.env", environment=variables))
         sure, others = ("\n".join(str(each) for each in found if each.is_sure == kind) for kind in (True, False))
         return sure, others
 
@@ -353,3 +361,63 @@ def test_what_an_image_cannot_be_asked_is_no_finding(release: Release) -> None:
     assert (sure, others.startswith("Could not ask everything")) == ("", True)
     sure, others = release.check("node server.js", {})
     assert (sure, others.startswith("Could not ask about anything")) == ("", True)
+
+
+PROGRAMS = f"{Path(sys.executable).parent}:{os.defpath}"
+WITH_S3 = """MEDIA_ROOT = "/srv/media"
+DEBUG = os.getenv("DEBUG") == "1"
+if os.getenv("USE_S3"):
+    STORAGES = {"default": {"BACKEND": "storages.backends.s3.S3Storage"}}
+"""
+
+
+def check_image(release: Release, command: str, more_files: dict[str, str]) -> tuple[str, str]:
+    release.is_image = True
+    wsgi = f'import os; os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")\n{WSGI}'
+    modules = {"settings": SETTINGS + WITH_S3, "wsgi": wsgi, "models": PHOTO, "__init__": ""}
+    modules["bucket"] = 'import os; os.environ["USE_S3"] = "1"\nfrom .settings import *'
+    files = {f"shop/{name}.py": text for name, text in modules.items()}
+    return release.check(command, files | more_files, PATH=PROGRAMS)
+
+
+def test_the_settings_that_an_entrypoint_prepares_count_in_both_directions(release: Release, other_url: str) -> None:
+    release.entrypoint = ("sh", "entry.sh")
+
+    def check(lines: str) -> str:
+        return check_image(release, "gunicorn shop.wsgi", {"entry.sh": f'{lines}\nprintf ready\nexec "$@"'})[0]
+
+    assert check("if true; then export USE_S3=1; fi") == ""
+    sure = check(f"export DEBUG=1 DATABASE_URL={other_url.replace(KEY[::-1], 'none')}")
+    assert all(text in sure for text in ("DEBUG is on", "another PostgreSQL", "It is used by shop.Photo.file."))
+
+
+@pytest.mark.parametrize(
+    ("entrypoint", "command", "text", "is_refused"),
+    [
+        (("gunicorn",), "shop.wsgi", "", True),
+        (("sh", "start.sh"), "", "touch /no/such/file\nexec gunicorn shop.wsgi", True),
+        (("sh", "start.sh"), "", "export USE_S3=1\nexec gunicorn shop.wsgi", False),
+        (("sh", "start.sh"), "", "cp bucket.txt shop/local.py\nexec gunicorn shop.wsgi", False),
+        (("sh", "start.sh"), "web", "case $1 in\nweb)\n  exec gunicorn shop.wsgi ;;\nesac", True),
+        (("sh", "start.sh"), "web", "case $1 in\nweb)\n  export USE_S3=1\n  exec gunicorn shop.wsgi ;;\nesac", False),
+        ((), "supervisord -c start.conf", "command=gunicorn shop.wsgi", True),
+        ((), "supervisord -c start.conf", 'environment=DJANGO_SETTINGS_MODULE="shop.settings"', True),
+        ((), "supervisord -c start.conf", 'environment=A="1",DJANGO_SETTINGS_MODULE="shop.bucket"', False),
+        ((), "supervisord -c start.conf", 'environment=USE_S3="1"', False),
+    ],
+)
+def test_local_uploads_are_refused_behind_a_start_that_is_not_run(
+    release: Release, entrypoint: tuple[str, ...], command: str, text: str, is_refused: bool
+) -> None:
+    release.entrypoint = entrypoint
+    sure, others = check_image(release, command, {"start.sh": text, "start.conf": text})
+    assert "did not load" not in others
+    assert "It is used by shop.Photo.file." in sure if is_refused else sure == ""
+
+
+def test_only_the_fields_whose_storage_is_the_disk_are_named(release: Release) -> None:
+    scan = "    from storages.backends.s3 import S3Storage\n    scan = models.FileField(storage=S3Storage())\n"
+    sure, _ = release.check_django('MEDIA_ROOT = "/srv/media"', PHOTO + scan)
+    assert ("It is used by shop.Photo.file.\n" in sure, "once with --despite-findings" in sure) == (True, True)
+    only_scan = PHOTO.replace("    file = models.FileField()\n", scan)
+    assert release.check_django('MEDIA_ROOT = "/srv/media"', only_scan)[0] == ""

@@ -284,3 +284,15 @@ def test_the_stall_guard_reads_the_pipes_of_an_images_user(machine: Machine) -> 
         seen = subprocess.run(look, stdout=subprocess.PIPE, text=True, check=False).stdout
         worker.kill()
     assert seen == "False\nTrue\n"
+
+
+def test_only_the_mode_check_runs_python_through_the_entrypoint(machine: Machine) -> None:
+    files = {
+        "entry.sh": 'export BY=entrypoint\nexec "$@"',
+        "bin/python": Entry(b'#!/bin/sh\necho "$BY $(cat "$1") $2"'),
+    }
+    machine.load("a", files, entrypoint=["sh", "/entry.sh"])
+    (machine.lib / "app/probe").write_text("probe")
+    request = '{"command": "a  $b"}'
+    assert machine.run("a", "python", f"{ROOT}/probe", request) == (0, f" probe {request}\n")
+    assert machine.run("a", "check", f"{ROOT}/probe", request) == (0, f"entrypoint probe {request}\n")

@@ -177,6 +177,11 @@ class AppInstance:
         return f"/run/{self.prefix}-leases/boot.hold"
 
     @property
+    def first_start_marker(self) -> str:
+        """While it exists, an image's web server starts for the first time, and no worker or job starts."""
+        return f"{self.deploy_dir}/first-start"
+
+    @property
     def lock_owner_file(self) -> str:
         return f"{self.deploy_dir}/owner"
 

@@ -17,7 +17,8 @@ The flow
       DRAIN            Keep new requests away, and wait for the running ones.
       PAUSE            Pause the workers of all releases but the newest, because they would discard its new tasks.
       SWITCH           Change the link `current`, restart the units, and check the health page.  The replaced
-                       workers finish their tasks meanwhile.  ../workers/__init__.py has their side.
+                       workers finish their tasks meanwhile.  ../workers/__init__.py has their side.  At an image's
+                       first start, workers and jobs wait for the web server, whose start script may migrate.
       RESUME           Resume paused workers, when no machine has a newer release any more.
       UNDRAIN          Let requests in.  Then check the health of the switched machines again.
       COMPARE_ERRORS   Once, before the second machine: the first is a canary, and its customers must not get

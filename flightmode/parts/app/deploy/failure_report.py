@@ -11,6 +11,7 @@ from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.operations.local.logins import format_ssh_arguments
 from flightmode.parts.app.deploy.rules.next_step import DeployFailure, DeployProgress, DeployStepKind
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.health_check import TIMED_OUT
 from flightmode.parts.app.machines.state import AssetProblem
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation, explain_build, explain_migration
 from flightmode.parts.app.release.archive import list_paths
@@ -20,6 +21,7 @@ from flightmode.parts.app.release.check.rules.named_variables import advise_on_n
 from flightmode.shell_template import sh
 
 _SHOWN_LINES: Final = 20
+_UNKNOWN_REVISION: Final = "Can't locate revision identified by"
 _PART_OF_THE_BUILD: Final = (DeployStepKind.BUILD, DeployStepKind.COPY_STATIC_FILES)
 _RUN_APPLICATION: Final = (
     DeployStepKind.BUILD,
@@ -43,15 +45,20 @@ class FailureReport:
     has_migrated: bool = False
     crash_findings: Sequence[ReleaseFinding] = ()
     """The findings of the release check that may explain a failed build, migration or start."""
+    has_run_entrypoint: bool = False
+    """Whether the release check has run the image's ENTRYPOINT."""
 
     def build_error(self) -> FlightmodeError:
         """Return the error with which the command ends."""
         release = self.release
         failure = self.failure
         if failure.kind is DeployStepKind.CHECK_RELEASE:
+            state = "It was not migrated or started."
+            if self.has_run_entrypoint:
+                state = "It was not started. Its ENTRYPOINT has run, and a migration in that was not undone."
             return ReleaseMisconfigured(
                 f"{release} was built, but would be broken or unsafe:\n{failure.problem.text}\n"
-                "It was not migrated or started. Commit changes of the code, and run `flightmode provision` after "
+                f"{state} Commit changes of the code, and run `flightmode provision` after "
                 "other changes (python_packages needs none). Then deploy again.\n"
                 "To deploy it as it is, add --despite-findings."
             )
@@ -90,6 +97,7 @@ class FailureReport:
         lines += self._list_left_releases()
         if failure.kind is not DeployStepKind.MIGRATE and self.has_migrated:
             lines.append("The migration has run, and was not undone.")
+        lines += self._advise_on_start_script()
         if self.builder:
             lines += self.builder.advise_on_failure(failure.problem.text)
         if explanation and explanation.remedy:
@@ -99,6 +107,22 @@ class FailureReport:
             return error_class("\n".join(lines))
         hint = explanation.hint or suggest_log_command(self.machines, failure.machine)
         return error_class("\n".join(lines), hint=hint)
+
+    def _advise_on_start_script(self) -> list[str]:
+        """Explain what a migration in a start script can do to a switch."""
+        if self.failure.kind is not DeployStepKind.SWITCH:
+            return []
+        if any(_UNKNOWN_REVISION in problem.text for problem in self.progress.problems.values()):
+            return [
+                "A start script runs Alembic, which does not know the revision that a newer release has given the "
+                "database. Deploy that release again. To be able to go back, move the migration to app.migrate."
+            ]
+        if self.failure.problem.text.startswith(TIMED_OUT):
+            return [
+                f"If a start script was migrating, that was cut off after {self.machines.config.app.start_s:g} s. "
+                "Raise start_s in [app], or put the command into app.migrate, which has no time limit."
+            ]
+        return []
 
     def _advise_on_settings(self) -> list[str]:
         """Return the last lines of an error.  A warning of the check would be lost above the step's output."""

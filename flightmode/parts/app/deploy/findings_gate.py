@@ -21,11 +21,17 @@ class FindingsGate:
     """The findings that have not stopped the deploy."""
     _running_faults: frozenset[str] = frozenset()
     """The definite faults of the release that is replaced.  Customers live with these, so they stop nothing."""
+    has_run_entrypoint: bool = False
+
+    async def admit_entrypoint(self, findings: Sequence[ReleaseFinding]) -> bool:
+        """Return whether the image's ENTRYPOINT may run for the check.  It may migrate, so a refusal comes first."""
+        await self._read_running_faults(findings)
+        self.has_run_entrypoint = not any(map(self._stops_deploy, findings))
+        return self.has_run_entrypoint
 
     async def judge_settings(self, findings: Sequence[ReleaseFinding]) -> Problem | None:
         """Return the findings that stop the deploy, and warn of the others.  Call it before the migration."""
-        if self.may_stop:
-            self._running_faults = await read_running_faults(self.machines, findings)
+        await self._read_running_faults(findings)
         stopping = []
         for finding in findings:
             if self._stops_deploy(finding):
@@ -44,6 +50,11 @@ class FindingsGate:
         if finding.text not in self.warnings:
             self._warn(finding)
         return None
+
+    async def _read_running_faults(self, findings: Sequence[ReleaseFinding]) -> None:
+        if self.may_stop:
+            new_findings = [finding for finding in findings if self._stops_deploy(finding)]
+            self._running_faults |= await read_running_faults(self.machines, new_findings)
 
     def _stops_deploy(self, finding: ReleaseFinding) -> bool:
         return self.may_stop and has_new_fault(finding, self._running_faults)

@@ -19,6 +19,7 @@ from flightmode.parts.app.deploy.rules.next_step import (
     DeployStepKind,
     begin_deploy,
     end_deploy,
+    is_unstarted,
     next_step,
     record_step_result,
 )
@@ -171,6 +172,7 @@ class DeployRollout:
             report = FailureReport(
                 machines, release, failure, self.progress, self._builder, self.has_migrated, self._crash_findings
             )
+            report = replace(report, has_run_entrypoint=self._gate is not None and self._gate.has_run_entrypoint)
             # The error names the record's target, which the last record no longer has.
             error = report.build_error()
             await self._save_last_record(last)
@@ -242,7 +244,7 @@ class DeployRollout:
         assert self._gate is not None
         self.machines.report(f"checking the settings of {release}")
         builder = await self._open_builder(release)
-        findings = await builder.check(names)
+        findings = await builder.check(names, self._gate.admit_entrypoint)
         self._crash_findings = [finding for finding in findings if finding.explains_crash]
         problem = await self._gate.judge_settings(findings)
         return {names[0]: problem} if problem else {}
@@ -290,7 +292,8 @@ class DeployRollout:
             machines.report(f"{name}: stopping, because it has no earlier release")
             return await machines.run_checked_step(name, StopApplication())
         machines.report(f"{name}: {'going back to' if self.progress.failure else 'starting'} {release}")
-        result = await machines.run_step(name, Switch(release, keeps_paused))
+        is_first_start = self.progress.failure is None and is_unstarted(machines.record, machines.present)
+        result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start))
         problem = machines.read_check_result(name, result) or self._check_assets(result.out)
         if problem is None:
             machines.report(f"{name}: {release} is healthy")

@@ -40,9 +40,11 @@ class Switch(LockedStep):
     release: Release
     keeps_paused: bool = False
     """Whether paused workers stay so."""
+    is_first_start: bool = False
+    """Whether an image's start script may migrate.  Then its web server starts alone."""
 
     def render_change(self, config: Config) -> str:
-        return switch_release(config, self.release, keeps_paused=self.keeps_paused)
+        return switch_release(config, self.release, keeps_paused=self.keeps_paused, is_first_start=self.is_first_start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +77,12 @@ exec {wrap_command(config.app.migrate)}""")
     return f"{run}\n{write_atomically(at, at.migrated_marker, attempt)}"
 
 
-def switch_release(config: Config, release: str, *, keeps_paused: bool = False) -> str:
+def switch_release(config: Config, release: str, *, keeps_paused: bool = False, is_first_start: bool = False) -> str:
     """Make the release the current one, restart the units, and check them."""
     at = config.app.instance
+    check_web_server = check_health(
+        config, within_s=config.app.start_s, is_steady=False, units=[at.web_unit], since="$since"
+    )
     return render_program(
         __file__,
         "switch_release.sh",
@@ -88,7 +93,10 @@ def switch_release(config: Config, release: str, *, keeps_paused: bool = False) 
         replace_current_link=render_durable_move(f"{at.current_link}.new", at.current_link),
         publish_static_files=publish_static_files(at.root),
         resume_workers=RESUME_WORKERS if at == PRODUCTION and not keeps_paused else "",
-        restart_units=restart_units_command(at),
+        is_first_start="true" if is_first_start else "false",
+        check_web_server=check_web_server if is_first_start else ":",
+        restart_workers=_restart_workers_command(at),
+        restart_web_server=_restart_command(at.web_unit),
         list_still_finishing=LIST_STILL_FINISHING if at == PRODUCTION else "",
         check_health=check_health(
             config, within_s=config.app.start_s, is_steady=True, since="$since", checks_assets=True
@@ -115,10 +123,17 @@ def restart_units_command(at: AppInstance) -> str:
 
     The check that follows says more about a unit that does not start.
     """
+    return f"{_restart_workers_command(at)}\n{_restart_command(at.web_unit)}"
+
+
+def _restart_workers_command(at: AppInstance) -> str:
     if at == PRODUCTION:
-        choose_units = f"{RESTART_WORKERS}\nunits={at.web_unit}"
-    else:
-        choose_units = f"units=$({list_units_command(at)})"
-    return f"""{choose_units}
-systemctl reset-failed $units 2>/dev/null || :
-systemctl restart $units || :"""
+        return RESTART_WORKERS
+    return _restart_command(f"$(cd {UNITS} && ls -d {at.worker_unit_name('*')} 2>/dev/null || true)")
+
+
+def _restart_command(units: str) -> str:
+    """`units` is a shell word, which may give none."""
+    return f"""units={units}
+[ -z "$units" ] || systemctl reset-failed $units 2>/dev/null || :
+[ -z "$units" ] || systemctl restart $units || :"""

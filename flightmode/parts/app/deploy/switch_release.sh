@@ -2,17 +2,29 @@
 rm -f @at.passed_marker@
 [ ! -L @at.current_link@ ] || ln -sfn "$(readlink @at.current_link@)" @at.previous_link@
 ln -sfn @at.releases_dir@/@release@ @at.current_link@.new
+starts_alone=false
 ## A job may start at any moment, so the units can enter an image for as long as the link leads to one.
 if [ -f @at.images_dir@/@release@ ]; then
 @prepare_for_image:raw@
+starts_alone=@is_first_start:raw@
 fi
+## The start script may migrate.  Workers and jobs would run it too, so they wait until the web server is healthy.
+## After a failure they wait on, for the switch that goes back.
+! $starts_alone || : > @at.first_start_marker@
 @replace_current_link:raw@
 [ -f @at.images_dir@/@release@ ] || @prepare_for_source:raw@
 @publish_static_files:raw@
 since=$(date +%s)
+if $starts_alone; then
+@restart_web_server:raw@
+@check_web_server:raw@
+fi
 ## The check must see the workers run, whichever release the nodes want.
-rm -f @at.boot_hold_file@
-@restart_units:raw@
+rm -f @at.boot_hold_file@ @at.first_start_marker@
+@restart_workers:raw@
+if ! $starts_alone; then
+@restart_web_server:raw@
+fi
 @resume_workers:raw@
 @check_health:raw@
 @mark_as_passed:raw@

@@ -22,6 +22,8 @@ from pathlib import Path
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
 UNHEALTHY = 3
+TIMED_OUT = "after "
+"""Begins the output if the time has run out, and no unit has crashed."""
 UNCHECKED = "unchecked: "
 """Begins a line that names a singleton which could not start, and so was not checked."""
 UNSERVED = "unserved: "
@@ -139,7 +141,7 @@ def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
         if not problem and now_s - steady_since_s >= check.steady_s:
             return "", ""
         if problem and now_s - counted_from_s >= within_s:
-            return f"after {within_s:g} s, {problem}", failed_unit
+            return f"{TIMED_OUT}{within_s:g} s, {problem}", failed_unit
         time.sleep(_POLL_S)
 
 

@@ -7,7 +7,7 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.state import Problems
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation
 from flightmode.parts.app.release.archive import read_image
-from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import AdmitEntrypoint, ReleaseFinding
 from flightmode.parts.app.release.image.builder import ImageBuilder, ReadChunk
 from flightmode.parts.app.release.source.builder import SourceBuilder
 
@@ -21,7 +21,7 @@ class ReleaseBuilder(Protocol):
     async def build(self, names: Sequence[str]) -> Problems:
         """Turn the archive into a directory on each of these machines, from which the application can start."""
 
-    async def check(self, names: Sequence[str]) -> list[ReleaseFinding]:
+    async def check(self, names: Sequence[str], admit: AdmitEntrypoint) -> list[ReleaseFinding]:
         """Load the built release without serving it, and return what is wrong with its settings."""
 
     async def check_failed_build(self, problems: Problems) -> list[ReleaseFinding]:

@@ -31,6 +31,7 @@ from flightmode.parts.app.release.check.check_release import (
     describe_setup,
     fetch_image,
     parse_facts,
+    probe_through_entrypoint,
     resolve_image_command,
 )
 from flightmode.parts.app.release.check.probe.facts import ReleaseFacts, ReleaseProbeRequest
@@ -39,6 +40,7 @@ from flightmode.parts.app.release.check.rules.release_findings import judge_rele
 from flightmode.parts.app.release.check.steps import pack_probe, run_probe
 from flightmode.parts.app.uploads.findings import check_bucket, require_fit_bucket
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
+from flightmode.remote.port import RemoteCommandResult
 from flightmode.shell_template import sh
 
 
@@ -184,8 +186,17 @@ async def _probe_settings(
     setup = replace(describe_setup(machines.config), command=settings.command, workers=settings.workers)
     setup = resolve_image_command(setup, image)
     request = build_probe_request(machines, release, setup, is_alone=True)
-    result = await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
-    facts = parse_facts(name, result.out)
+
+    async def probe(name: str, request: ReleaseProbeRequest) -> RemoteCommandResult:
+        return await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
+
+    facts = parse_facts(name, (await probe(name, request)).out)
+    if facts.needs_entrypoint:
+        prepared = await probe_through_entrypoint(machines, [name], request, probe)
+        if isinstance(prepared, ReleaseFinding):
+            return facts, [prepared, *judge_release([facts], setup)]
+        (facts,) = prepared
+        setup = replace(setup, entrypoint=())
     return facts, judge_release([facts], setup)
 
 

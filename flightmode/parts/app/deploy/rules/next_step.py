@@ -229,6 +229,15 @@ def is_recovery(record: DeployRecord, machines: Sequence[DeployMachineState], *,
     return (bool(record.good) or was_seen_serving) and not find_running_release(record, machines)
 
 
+def is_unstarted(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:
+    """Whether the target's next start may be the one in which a start script migrates.
+
+    Machines switch one after another, and a failure ends that.  So no other machine starts the target meanwhile.
+    """
+    has_passed = any(machine.current == record.target and machine.has_passed for machine in machines)
+    return record.target != record.good and not record.is_rollback and not has_passed
+
+
 def sort_idle_first(
     names: Iterable[str], failing: Collection[str], drained_by_deploy: Collection[str], drained_by_user: Collection[str]
 ) -> list[str]:

@@ -14,8 +14,9 @@ case ${RUNTIME_DIRECTORY-} in /run/@workers_runtime@/*) (
     done
     ## parts/app/workers/replace_workers.py creates both markers.  `RESUME_WORKERS` in parts/app/workers/steps.py removes
     ## the first, and the reboot the second.  The link `current` is resolved only after this wait.
+    ## parts/app/deploy/switch_release.sh creates and removes the marker of a first start.
     # It also waits while a deploy has paused it, and for a planned reboot, unless that is five minutes late.
-    while [ -e "$RUNTIME_DIRECTORY@paused:raw@" ] ||
+    while [ -e "$RUNTIME_DIRECTORY@paused:raw@" ] || [ -e @first_start@ ] ||
         [ -n "$(/usr/bin/find "$RUNTIME_DIRECTORY@rebooting:raw@" -mmin -5 2>/dev/null)" ]; do
         /bin/sleep 0.5
     done

@@ -122,6 +122,7 @@ def render_run_script(memory_percent: int) -> str:
         "run_in_release.sh",
         workers_runtime=RUNTIME,
         boot_hold=app_paths.BOOT_HOLD,
+        first_start=app_paths.PRODUCTION.first_start_marker,
         paused=app_report.PAUSED,
         rebooting=app_report.REBOOTING,
         project_link=app_paths.PROJECT_LINK,

@@ -4,8 +4,11 @@ import json
 import re
 import secrets
 import shlex
-from collections.abc import Sequence
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from itertools import dropwhile
+from pathlib import PurePosixPath
 from typing import Final
 
 from pydantic import TypeAdapter
@@ -21,42 +24,91 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.health_check import UNSERVED
 from flightmode.parts.app.machines.links import run_on_each
 from flightmode.parts.app.machines.run_image import NO_PYTHON
+from flightmode.parts.app.machines.sandbox import compute_entrypoint_s
 from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, MARK, ReleaseFacts, ReleaseProbeRequest
-from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, ReleaseSetup, list_definite_faults
+from flightmode.parts.app.release.check.rules.finding import (
+    AdmitEntrypoint,
+    ReleaseFinding,
+    ReleaseSetup,
+    list_definite_faults,
+)
 from flightmode.parts.app.release.check.rules.release_findings import (
+    judge_failed_entrypoint,
     judge_page_assets,
     judge_release,
     judge_removed_tasks,
 )
 from flightmode.parts.app.release.check.rules.volume_findings import judge_volumes
 from flightmode.parts.app.release.check.steps import ProbeRelease
+from flightmode.remote.port import RemoteCommandResult
 
 _LONGEST_TEXT: Final = 500
 _SHORTEST_LOAD_S: Final = 30.0
 _LACKS_PYTHON: Final = re.compile(f"{NO_PYTHON}|failed to exec pid1")
 """The second is what podman's init says in an image without a shell."""
+_INITS: Final = ("tini", "tini-static", "dumb-init", "catatonit")
 _FACTS = TypeAdapter(ReleaseFacts)
+
+RunProbe = Callable[[str, ReleaseProbeRequest], Awaitable[RemoteCommandResult]]
+"""Runs the probe on the machine of this name."""
 
 
 async def check_release(
-    machines: DeployMachines, names: Sequence[str], release: str, image: ImageRelease | None = None
+    machines: DeployMachines,
+    names: Sequence[str],
+    release: str,
+    image: ImageRelease | None = None,
+    admit: AdmitEntrypoint | None = None,
 ) -> list[ReleaseFinding]:
-    """Run the probe on the machines at the same time.  A probe that fails gives a finding, and no error."""
+    """Run the probe on the machines.  A probe that fails gives a finding, and no error.
+
+    Without `admit`, the release is one that runs already, and its ENTRYPOINT may run too.
+    """
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
     image_findings = [] if image is None else list(judge_volumes(image, setup.disposable_volumes))
     request = build_probe_request(machines, release, setup, is_alone=len(names) == 1)
-    answers = await run_on_each(names, lambda name: machines.run_step(name, ProbeRelease(release, request)))
+
+    async def probe(name: str, request: ReleaseProbeRequest) -> RemoteCommandResult:
+        return await machines.run_step(name, ProbeRelease(release, request))
+
+    answers = await run_on_each(names, lambda name: probe(name, request))
     if image is not None and all(_LACKS_PYTHON.search(result.out) for result in answers.values()):
         return [
             *image_findings,
             ReleaseFinding("Could not ask about the application's settings: the image has no Python."),
         ]
     facts = [parse_facts(name, result.out) for name, result in answers.items()]
+    if any(each.needs_entrypoint for each in facts) and (admit is None or await admit(image_findings)):
+        prepared = await probe_through_entrypoint(machines, names, request, probe)
+        if not isinstance(prepared, ReleaseFinding):
+            facts = prepared
+            setup = replace(setup, entrypoint=())
+        elif admit is None:
+            # It may refuse a schema that a newer release has migrated.  The release's faults are no less known.
+            facts = [replace(each, is_exact=True) for each in facts]
+        else:
+            image_findings.append(prepared)
     task_findings = await _compare_tasks(machines, release, request, facts) if setup.workers else []
     return [*image_findings, *judge_release(facts, setup), *task_findings]
+
+
+async def probe_through_entrypoint(
+    machines: DeployMachines, names: Sequence[str], request: ReleaseProbeRequest, probe: RunProbe
+) -> list[ReleaseFacts] | ReleaseFinding:
+    """Return the facts, or why the ENTRYPOINT has not started the probe.  It may migrate, so it first runs alone."""
+    request = replace(request, runs_entrypoint=True)
+    first, *others = names
+    machines.report(f"{first}: running the image's ENTRYPOINT for the check")
+    began_s = time.monotonic()
+    answer = await probe(first, request)
+    if f"\n{MARK}" not in f"\n{answer.out}":
+        within_s = compute_entrypoint_s(machines.config)
+        return judge_failed_entrypoint(within_s if time.monotonic() - began_s >= within_s else None)
+    answers = {first: answer, **await run_on_each(others, lambda name: probe(name, request))}
+    return [parse_facts(name, result.out) for name, result in answers.items()]
 
 
 async def read_running_faults(machines: DeployMachines, new_findings: Sequence[ReleaseFinding]) -> frozenset[str]:
@@ -117,10 +169,16 @@ def resolve_image_command(setup: ReleaseSetup, image: ImageRelease | None) -> Re
     """Put the image's own command in the place of its placeholder, and note its ENTRYPOINT."""
     if image is None:
         return setup
-    setup = replace(setup, has_entrypoint=any(image.entrypoint))
+    entrypoint = [word for word in image.entrypoint if word]
+    command = list(image.cmd)
+    for words in (entrypoint, command):
+        if words and PurePosixPath(words[0]).name in _INITS:
+            words[:] = dropwhile(lambda word: word.startswith("-"), words[1:])
+    setup = replace(setup, entrypoint=entrypoint)
     if setup.command != IMAGE_COMMAND:
         return setup
-    return replace(setup, command=image.cmd[-1] if image.cmd[1:2] == ("-c",) else shlex.join(image.cmd))
+    is_shell_form = len(command) == 3 and command[1] == "-c" and command[0].endswith("sh")
+    return replace(setup, command=command[-1] if is_shell_form else shlex.join(command), is_image_command=True)
 
 
 def build_probe_request(
@@ -134,6 +192,8 @@ def build_probe_request(
         salt=secrets.token_hex(32),
         is_alone=is_alone,
         load_s=max(machines.config.app.start_s, _SHORTEST_LOAD_S),
+        entrypoint=list(setup.entrypoint),
+        is_image_command=setup.is_image_command,
     )
 
 

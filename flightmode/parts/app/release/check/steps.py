@@ -8,10 +8,10 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from flightmode.config import Config
-from flightmode.parts.app.machines.sandbox import run_in_sandbox
+from flightmode.parts.app.machines.sandbox import compute_entrypoint_s, render_migration_limits, run_in_sandbox
 from flightmode.parts.app.machines.steps import LockedStep, Release
 from flightmode.parts.app.release.check.probe import main
-from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, ReleaseProbeRequest
+from flightmode.parts.app.release.check.probe.facts import ANSWER_BYTES, CLUSTER_URL_VARIABLE, ReleaseProbeRequest
 from flightmode.shell_template import sh
 
 
@@ -43,9 +43,18 @@ def run_probe(
     at = config.app.instance
     file = f"{at.deploy_dir}/probe.pyz"
     python = '${FLIGHTMODE_ENTER_IMAGE:+"$FLIGHTMODE_ENTER_IMAGE"} python'
-    start = sh(t"exec {python:raw} {[file, json.dumps(asdict(request))]}")
+    arguments = [file, json.dumps(asdict(request))]
+    start = sh(t"exec {python:raw} {arguments}")
     # The probe starts its last load within `load_s`.  If memory runs out, it dies before the running application.
-    limits = [f"TimeoutStartSec={round(2 * request.load_s) + 10}", "OOMScoreAdjust=1000"]
+    within_s = 2 * request.load_s + 10
+    if request.runs_entrypoint:
+        # The program that runs a release which Flightmode 0.3 has unpacked lacks this mode.
+        start = sh(t"""[ ! -d rootfs ] || exit 1
+{render_migration_limits(config):raw}
+export {CLUSTER_URL_VARIABLE:raw}="$DATABASE_URL"
+exec "$FLIGHTMODE_ENTER_IMAGE" check {arguments}""")
+        within_s += compute_entrypoint_s(config)
+    limits = [f"TimeoutStartSec={round(within_s)}", "OOMScoreAdjust=1000"]
     return f"""echo {base64.b64encode(probe).decode()} | base64 -d > {file}
 {run_in_sandbox(config, at.check_unit, release, start, limits, ":", environment_file=environment_file)}
 tail -c {ANSWER_BYTES} {at.check_log_file}"""

@@ -14,7 +14,7 @@ from flightmode.parts.app.machines.links import find_problem, run_on_each, try_o
 from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.check.check_release import check_release
-from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import AdmitEntrypoint, ReleaseFinding
 from flightmode.parts.app.release.image.steps import (
     ListChunks,
     MakeDirectories,
@@ -72,8 +72,8 @@ class ImageBuilder:
             machines.report(f"{name}: {'the image was not unpacked' if problems else 'unpacked'}")
         return problems
 
-    async def check(self, names: Sequence[str]) -> list[ReleaseFinding]:
-        return await check_release(self.machines, names, self.release, self.image)
+    async def check(self, names: Sequence[str], admit: AdmitEntrypoint) -> list[ReleaseFinding]:
+        return await check_release(self.machines, names, self.release, self.image, admit)
 
     async def check_failed_build(self, problems: Problems) -> list[ReleaseFinding]:
         """An image whose build has failed is deleted at once, so nothing can be loaded."""

@@ -10,7 +10,7 @@ from flightmode.parts.app.machines.steps import FreeDiskSpace
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation, explain_build
 from flightmode.parts.app.release.archive import read_plan
 from flightmode.parts.app.release.check.check_release import check_release
-from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
+from flightmode.parts.app.release.check.rules.finding import AdmitEntrypoint, ReleaseFinding
 from flightmode.parts.app.release.source.choose_python import PythonChoice
 from flightmode.parts.app.release.source.steps import Build
 
@@ -44,7 +44,7 @@ class SourceBuilder:
             return problem
         return await machines.send_archive(name, self.release, self.archive)
 
-    async def check(self, names: Sequence[str]) -> list[ReleaseFinding]:
+    async def check(self, names: Sequence[str], admit: AdmitEntrypoint | None = None) -> list[ReleaseFinding]:
         return await check_release(self.machines, names, self.release)
 
     async def check_failed_build(self, problems: Problems) -> list[ReleaseFinding]:

@@ -1,8 +1,7 @@
 """The conductor brings images to two machines in memory, and a real shell runs the scripts that keep them."""
 
-import base64
 import json
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -12,91 +11,30 @@ from flightmode.config.app import Application, Image
 from flightmode.errors import ChunksMissing, ConfigInvalid, ReleaseMisconfigured
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.app_report import LocalFiles
-from flightmode.model.app.image_release import ImageLayer, ImageRelease
-from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder
 from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, steps
 from flightmode.parts.app.machines.image_access import list_drop_ins, prepare_for_image, render_repair_command
 from flightmode.parts.app.machines.trusted_digests import compute_digest
-from flightmode.parts.app.release.archive import read_image, write_image_archive
+from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.check_release import describe_setup
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.check.rules.volume_findings import judge_volumes
 from flightmode.parts.app.release.image import pack
 from flightmode.parts.app.release.image import steps as image_scripts
 from flightmode.parts.app.release.image.builder import advise_on_port
-from flightmode.parts.app.release.image.steps import ListChunks, ReceiveChunk, SendChunk
 from flightmode.remote.port import RemoteCommandResult
-from flightmode.store import codec
-from tests.unit.parts.app.deploy.conducted_cluster import Cluster, Runner
+from tests.unit.parts.app.deploy.conducted_cluster import Runner
+from tests.unit.parts.app.deploy.image_cluster import ImageCluster, make_image, make_image_cluster, store_image
 from tests.unit.parts.app.deploy.two_machines import OK, WITH_ENTRY, Killed
 from tests.unit.parts.app.machines.scratch import Scratch
 
 CONFIG = parse_config(WITH_ENTRY, name="it")
 
 
-def make_image(*contents: bytes) -> ImageRelease:
-    layers = (ImageLayer("0" * 64, len(content), (compute_digest(content),)) for content in contents)
-    return ImageRelease("sample", "amd64", tuple(layers))
-
-
-@dataclass
-class ImageCluster:
-    """The cluster in memory, whose machines also keep chunks."""
-
-    cluster: Cluster
-    chunks: dict[str, dict[str, bytes]] = field(default_factory=lambda: {"ams": {}, "fra": {}})
-    received: list[tuple[str, bytes]] = field(default_factory=list)
-    archives: dict[str, bytes] = field(default_factory=dict)
-
-    def answer(self, name: str, step: steps.MachineStep, stdin: bytes) -> RemoteCommandResult | None:
-        """Carry out a step for chunks, or return None."""
-        match step:
-            case ListChunks():
-                return replace(OK, out="\n".join(self.chunks[name]))
-            case SendChunk(digest):
-                return replace(OK, out=base64.encodebytes(self.chunks[name][digest]).decode())
-            case ReceiveChunk(digest):
-                if compute_digest(stdin) != digest:
-                    return RemoteCommandResult(1, "FAILED", "")
-                self.chunks[name][digest] = stdin
-                self.received.append((name, stdin))
-                return OK
-            case steps.ReceiveArchive(release):
-                self.cluster.hosts[name].archive = stdin
-                self.archives[release] = stdin
-            case steps.SendArchive(release):
-                return replace(OK, out=base64.b64encode(self.archives[release]).decode())
-        return None
-
-    async def deploy(self, release: str, image: ImageRelease, *uploads: bytes, stops: bool = False) -> OrderOutcome:
-        archive = write_image_archive(image)
-        self.received.clear()
-        self.delete_uploads()
-        for content in (archive, *uploads):
-            (self.cluster.archives / compute_digest(content)).write_bytes(content)
-        request = OrderRequest(release, OrderKind.DEPLOY, release, compute_digest(archive), stops_at_findings=stops)
-        await self.cluster.records.update(lambda record: replace(record, order=ReleaseOrder(request, "jo", 0)))
-        return await self.cluster.conduct()
-
-    def delete_uploads(self) -> None:
-        for upload in self.cluster.archives.iterdir():
-            upload.unlink()
-
-
 @pytest.fixture
 def images(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ImageCluster:
-    made = ImageCluster(Cluster(monkeypatch, tmp_path))
-    perform = Runner.perform
-
-    async def perform_with_chunks(
-        runner: Runner, step: steps.MachineStep, token: str, stdin: bytes | None = None
-    ) -> RemoteCommandResult:
-        return made.answer(runner.host.name, step, stdin or b"") or await perform(runner, step, token, stdin)
-
-    monkeypatch.setattr(Runner, "perform", perform_with_chunks)
-    return made
+    return make_image_cluster(monkeypatch, tmp_path)
 
 
 async def test_a_machine_gets_only_the_chunks_that_it_lacks(images: ImageCluster) -> None:
@@ -209,14 +147,6 @@ def test_the_setting_replaces_or_removes_the_entrypoint(
     image = replace(make_image(b"base"), entrypoint=("/start",))
     archive = pack._write_archive(image, Application(command="serve", image=Image(entrypoint=setting)))
     assert read_image(archive).entrypoint == wanted
-
-
-def store_image(machine: Scratch, release: str, *contents: bytes) -> None:
-    for folder in ("images", "chunks", "releases"):
-        (machine.root / folder).mkdir(parents=True, exist_ok=True)
-    (machine.root / "images" / release).write_bytes(codec.dump(make_image(*contents)))
-    for content in contents:
-        (machine.root / "chunks" / compute_digest(content)).write_bytes(content)
 
 
 def read_chunks(machine: Scratch) -> set[bytes]:

@@ -21,7 +21,15 @@ from flightmode.parts.app.machines.state import Problem, Problems
 from flightmode.parts.app.project.rules.build_failures import NO_PYTHON, explain_build
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.check_release import parse_facts, resolve_image_command
-from flightmode.parts.app.release.check.probe.facts import MARK, DatabaseFact, KeyFact, QueueFact, ReleaseFacts
+from flightmode.parts.app.release.check.probe.entrypoint import prepares_any_command
+from flightmode.parts.app.release.check.probe.facts import (
+    MARK,
+    DatabaseFact,
+    KeyFact,
+    QueueFact,
+    ReleaseFacts,
+    ReleaseProbeRequest,
+)
 from flightmode.parts.app.release.check.probe.server_command import replace_server
 from flightmode.parts.app.release.check.rules.finding import ReleaseSetup
 from flightmode.parts.app.release.check.rules.release_findings import judge_release
@@ -116,11 +124,42 @@ def test_only_what_is_surely_broken_or_unsafe_is_sure(facts: ReleaseFacts, sure:
     assert [finding.is_sure for finding in judge_release([facts, facts], SETUP)] == sure
 
 
-def test_an_entrypoint_makes_each_finding_a_warning() -> None:
-    facts = ReleaseFacts(refused_domains=["shop.example.test"])
-    for entrypoint, is_sure in (((), True), (("",), True), (("/start.sh",), False)):
-        setup = resolve_image_command(SETUP, ImageRelease("shop", "amd64", (), entrypoint=entrypoint))
-        assert [finding.is_sure for finding in judge_release([facts], setup)] == [is_sure]
+@pytest.mark.parametrize(
+    ("entrypoint", "cmd", "wanted"),
+    [
+        (("",), ("serve",), ([], "serve")),
+        (("/usr/bin/tini", "-g", "--"), ("/bin/sh", "-c", "a && b"), ([], "a && b")),
+        (("dumb-init", "/start.sh"), (), (["/start.sh"], "")),
+        ((), ("tini", "--", "gunicorn", "-c", "conf.py"), ([], "gunicorn -c conf.py")),
+    ],
+)
+def test_an_init_is_no_part_of_an_images_start(
+    entrypoint: tuple[str, ...], cmd: tuple[str, ...], wanted: tuple[list[str], str]
+) -> None:
+    image = ImageRelease("shop", "amd64", (), entrypoint=entrypoint, cmd=cmd)
+    setup = resolve_image_command(replace(SETUP, command="{cmd}"), image)
+    assert (setup.entrypoint, setup.command) == wanted
+
+
+@pytest.mark.parametrize(
+    ("script", "is_run"),
+    [
+        ('export A="x?b=1&c=2"\npython << END\nif x:\n  pass\nEND\n>&2 echo up && true\nexec "$@"', True),
+        ('await() {\n  nc -z $1\n}\nif true; then migrate; fi\nexec /usr/sbin/gosu app "$@"', True),
+        ("exec poetry run $@", True),
+        ("migrate\nexec gunicorn shop.wsgi", False),
+        ('exec gunicorn shop.wsgi "$@"', False),
+        ('case $1 in web) exec gunicorn shop.wsgi ;; esac\nexec "$@"', False),
+        ('if [ -n "$BY_HAND" ]; then\n  exec "$@"\nfi\nexec gunicorn shop.wsgi', False),
+        ('celery worker &\nexec "$@"', False),
+        ('# exec "$@"\nserve', False),
+    ],
+)
+def test_only_an_entrypoint_that_surely_starts_the_check_is_run(tmp_path: Path, script: str, is_run: bool) -> None:
+    (tmp_path / "start").write_text(f"#!/bin/bash\n{script}\n")
+    request = ReleaseProbeRequest("serve", [], "", "", False, 1, [f"{tmp_path}/start"], is_image_command=True)
+    assert prepares_any_command(request) == is_run
+    assert not prepares_any_command(replace(request, entrypoint=["gunicorn", "shop.wsgi"]))
 
 
 def test_machines_must_have_the_same_key() -> None:

@@ -63,6 +63,20 @@ async def test_a_finding_that_is_known_or_not_definite_only_warns(site: Site, ru
     assert (len((await site.deploy("b")).warnings), site.releases) == (1, ["b", "b"])
 
 
+async def test_an_unused_file_field_is_accepted_once_and_hides_no_new_one(site: Site) -> None:
+    def fields(*users: str) -> Facts:
+        return {
+            "folders": [{"setting": "MEDIA_ROOT", "path": "m", "is_writable": True, "is_used": True, "users": users}]
+        }
+
+    site.facts_of = {"b": fields("blog.Post.cover"), "c": fields("blog.Post.cover")}
+    site.facts_of["d"] = fields("blog.Post.cover", "shop.Photo.file")
+    await site.deploys().deploy_commit(PackedRelease("b", "b", "", b"source"), despite_findings=True)
+    await site.deploy("c")
+    with pytest.raises(ReleaseMisconfigured, match=r"shop\.Photo\.file"):
+        await site.deploy("d")
+
+
 async def test_uploads_on_a_disk_stop_no_rollback(site: Site) -> None:
     site.facts_of = {"a": uploads(is_used=True, is_writable=True), "b": {}}
     await site.deploy("b")

@@ -14,7 +14,7 @@ from importlib.util import find_spec
 from typing import Any, Callable, Iterator, Tuple
 from urllib.parse import unquote, urlsplit
 
-from .facts import READ_ONLY_OPTION, DatabaseFact
+from .facts import CLUSTER_URL_VARIABLE, READ_ONLY_OPTION, DatabaseFact
 from .loaded_process import LoadedProcess, list_django_models
 
 _IDENTIFY = "SELECT system_identifier::text FROM pg_catalog.pg_control_system()"
@@ -56,7 +56,8 @@ def ask_databases(process: LoadedProcess) -> None:
         fact.is_main = False
     with _allow_writable_sessions():
         # [app.environment] may have given it the scheme of a driver.
-        cluster_id = _identify_url("postgresql:" + process.given["DATABASE_URL"].partition(":")[2]) if targets else ""
+        cluster_url = process.given.get(CLUSTER_URL_VARIABLE) or process.given.get("DATABASE_URL", "")
+        cluster_id = _identify_url("postgresql:" + cluster_url.partition(":")[2]) if targets else ""
         for name, kind, is_main, identify in targets:
             try:
                 facts.databases.append(

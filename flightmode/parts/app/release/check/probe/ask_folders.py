@@ -66,7 +66,7 @@ def _ask_django_storages(process: LoadedProcess) -> None:
     for storage, field, is_used in sorted(storages, key=lambda entry: not entry[2]):
         if isinstance(storage, module.FileSystemStorage):
             name = "MEDIA_ROOT" if storage is module.default_storage else f"the storage of {field}"
-            _try_folder(process, name, storage.location, is_used=is_used)
+            _try_folder(process, name, storage.location, is_used=is_used, user=field or "default_storage")
         elif is_used:
             process.facts.unasked.append(f"uploads: no file was sent to {storage.__class__.__name__}")
     for alias, cache in process.settings["CACHES"].items():
@@ -74,11 +74,14 @@ def _ask_django_storages(process: LoadedProcess) -> None:
             _try_folder(process, f'CACHES["{alias}"]["LOCATION"]', cache["LOCATION"], is_used=False)
 
 
-def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool) -> None:
+def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool, user: str = "") -> None:
     shown = process.shorten_path(path)
     if all(folder.path != shown for folder in process.facts.folders):
         has_code = os.path.exists(f"{path}/__init__.py") or os.path.exists(f"{path}/manage.py")
         process.facts.folders.append(FolderFact(setting, shown, _takes_file(path), is_used, has_code=has_code))
+    users = next(folder.users for folder in process.facts.folders if folder.path == shown)
+    if is_used and user and user not in users:
+        users.append(user)
 
 
 def _takes_file(path: str) -> bool:

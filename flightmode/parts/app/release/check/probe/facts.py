@@ -8,6 +8,8 @@ from typing import Literal
 ANSWER_BYTES = 500_000
 MARK = "flightmode-facts "
 """Begins the line with the answer."""
+CLUSTER_URL_VARIABLE = "FLIGHTMODE_DATABASE_URL"
+"""Keeps Flightmode's DATABASE_URL, which an ENTRYPOINT may replace."""
 READ_ONLY_OPTION = "-c default_transaction_read_only=on"
 """In PGOPTIONS while the application loads."""
 
@@ -25,6 +27,12 @@ class ReleaseProbeRequest:
     is_alone: bool
     """Whether no other machine is asked.  Then only a second process shows a random key."""
     load_s: float
+    entrypoint: list[str] = field(default_factory=list)
+    """An image's ENTRYPOINT, without an init such as tini."""
+    is_image_command: bool = False
+    """Whether `command` is the image's CMD."""
+    runs_entrypoint: bool = False
+    """Whether the ENTRYPOINT starts the probe."""
 
 
 @dataclass
@@ -76,6 +84,8 @@ class FolderFact:
     is_used: bool
     is_file: bool = False
     has_code: bool = False
+    users: list[str] = field(default_factory=list)
+    """Django's file fields that would store there, and `default_storage` if the project's code imports it."""
 
 
 @dataclass
@@ -113,6 +123,10 @@ class ReleaseFacts:
     is_image: bool = False
     is_exact: bool = True
     """Whether the probe has followed all that `app.command` does to the environment."""
+    are_storages_exact: bool = False
+    """Whether nothing that it has left out seems able to change where Django stores files."""
+    needs_entrypoint: bool = False
+    """Whether the probe should be repeated through the image's ENTRYPOINT."""
     load_error: str = ""
     missing: list[str] = field(default_factory=list)
     """The variables without which the application does not load."""

@@ -18,8 +18,17 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from .entrypoint import follow_start, prepares_any_command
 from .facts import MARK, READ_ONLY_OPTION, ReleaseFacts, ReleaseProbeRequest
-from .server_command import find_shell, replace_server
+from .server_command import ProbeScript, find_shell
+from .start_files import (
+    SETTINGS_VARIABLE,
+    find_chosen_settings,
+    find_django_module,
+    may_change_variables,
+    read_start_text,
+    writes_settings,
+)
 from .variable_names import find_address_part
 
 _CHILD = "--child"
@@ -31,7 +40,11 @@ def main() -> None:
     """Print the facts for the request in the first argument."""
     if sys.argv[1] in (_CHILD, _SERVERS_CHILD):
         _answer_as_child(Path(sys.argv[2]), sys.argv[3:])
-    print(MARK + json.dumps(_collect_facts(ReleaseProbeRequest(**json.loads(sys.argv[1])))))
+    request = ReleaseProbeRequest(**json.loads(sys.argv[1]))
+    facts = _collect_facts(request)
+    facts["needs_entrypoint"] = not request.runs_entrypoint and prepares_any_command(request)
+    # The ENTRYPOINT's output may lack its last line break.
+    print(f"\n{MARK}{json.dumps(facts)}")
 
 
 def _answer_as_child(folder: Path, words: list[str]) -> None:
@@ -39,16 +52,24 @@ def _answer_as_child(folder: Path, words: list[str]) -> None:
     from .ask_application import ask_application
     from .loaded_process import LoadedProcess
 
-    request, given = json.loads((folder / "request").read_text())
+    request, given, start_text = json.loads((folder / "request").read_text())
     process = LoadedProcess(ReleaseProbeRequest(**request), given)
     if process.facts.is_image and sys.argv[1] == _CHILD:
         python = _find_servers_python(words[0])
         if python != sys.executable:
             os.execv(python, [python, sys.argv[0], _SERVERS_CHILD, *sys.argv[2:]])
     ask_application(process, words)
+    process.facts.are_storages_exact = _are_storages_exact(process.facts, start_text)
     (folder / "facts").write_text(json.dumps(asdict(process.facts)))
     # The application's threads and exit handlers could wait for ever.
     os._exit(0)
+
+
+def _are_storages_exact(facts: ReleaseFacts, start_text: str) -> bool:
+    names = [variable.name for variable in facts.variables if not find_address_part(variable.name)]
+    names += [SETTINGS_VARIABLE, "DJANGO_CONFIGURATION"]
+    may_differ = writes_settings(start_text) or may_change_variables(start_text, names, os.environ)
+    return facts.framework == "django" and not may_differ
 
 
 def _find_servers_python(program: str) -> str:
@@ -120,10 +141,14 @@ def _load_in_child(request: ReleaseProbeRequest, stand_ins: dict[str, str]) -> d
     given["PGOPTIONS"] = f"{given.get('PGOPTIONS', '')} {READ_ONLY_OPTION}".strip()
     with tempfile.TemporaryDirectory() as folder:
         probe = shlex.join([sys.executable, sys.argv[0], _CHILD, folder])
-        script = replace_server(request.command, probe, Path())
+        script = follow_start(request, probe) or _load_django_module(probe)
         if script is None:
             return asdict(ReleaseFacts(unasked=["anything: app.command starts no server that Flightmode knows"]))
-        Path(folder, "request").write_text(json.dumps([asdict(request), given]))
+        start_text = read_start_text(shlex.join([] if request.runs_entrypoint else request.entrypoint))
+        start_text += f"\n{read_start_text(request.command)}"
+        if not script.is_exact and (settings := find_chosen_settings(start_text)):
+            given[SETTINGS_VARIABLE] = settings
+        Path(folder, "request").write_text(json.dumps([asdict(request), given, start_text]))
         if shell := find_shell():
             words = [*shell, script.text]
         elif script.text.startswith(probe):
@@ -144,5 +169,15 @@ def _load_in_child(request: ReleaseProbeRequest, stand_ins: dict[str, str]) -> d
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(child.pid, signal.SIGKILL)
-    facts["is_exact"] &= script.is_exact
+    facts["is_exact"] &= script.is_exact and not (facts["is_image"] and writes_settings(start_text))
     return facts
+
+
+def _load_django_module(probe: str) -> ProbeScript | None:
+    """Return the script for a Django project whose server starts in an unknown way, as under supervisord."""
+    file = find_django_module()
+    if file is None:
+        return None
+    root = next(folder for folder in file.parents if not (folder / "__init__.py").exists())
+    load = shlex.join([sys.executable, "-m", ".".join(file.relative_to(root).with_suffix("").parts)])
+    return ProbeScript(f"{shlex.join(['cd', str(root)])}\n{probe} {load}", is_exact=False)

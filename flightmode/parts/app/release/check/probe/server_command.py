@@ -46,10 +46,8 @@ def replace_server(command: str, probe: str, directory: Path, depth: int = 0) ->
     nesting = 0
     script = None
     is_server = False
-    for words in _split_commands(command):
-        nesting += (words[0] in ("if", "case", "for", "while", "until", "{")) - (
-            words[0] in ("fi", "esac", "done", "}")
-        )
+    for words in split_commands(command):
+        nesting += count_nesting(words)
         while words and words[0] in ("then", "else", "do", "{"):
             words = words[1:]
         # What follows a test may depend on it.
@@ -74,7 +72,12 @@ def replace_server(command: str, probe: str, directory: Path, depth: int = 0) ->
     return script
 
 
-def _split_commands(text: str) -> list[list[str]]:
+def count_nesting(words: list[str]) -> int:
+    """Return 1 if the simple command opens a block, and -1 if it closes one."""
+    return (words[0] in ("if", "case", "for", "while", "until", "{")) - (words[0] in ("fi", "esac", "done", "}"))
+
+
+def split_commands(text: str) -> list[list[str]]:
     """Return the words of each simple command, with their quotes."""
     commands: list[list[str]] = [[]]
     text = re.sub(r"(?ms)<<-? *['\"]?(\w+).*?^\s*\1$", "", text.replace("\\\n", " "))
@@ -118,8 +121,10 @@ def _enter_script(words: list[str], probe: str, directory: Path, depth: int) -> 
         text = _unquote(rest[0])
         rest = rest[1:]
     else:
+        name = _unquote(rest[0])
         try:
-            text = (directory / _unquote(rest[0])).read_text()
+            path = directory / name
+            text = (path if path.exists() or "/" in name else Path(shutil.which(name) or path)).read_text()
         except (OSError, ValueError):
             return None
     inner = replace_server(re.sub(r"BASH_SOURCE(\[0\])?", "0", text), probe, directory, depth + 1)

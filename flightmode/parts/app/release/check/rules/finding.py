@@ -1,6 +1,6 @@
 """A finding of the release check, and how the findings of two releases are compared.  Pure."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 
@@ -21,8 +21,10 @@ class ReleaseSetup:
     cache_evicts: bool = False
     has_bucket: bool = False
     disposable_volumes: Sequence[str] = ()
-    has_entrypoint: bool = False
-    """Whether the release is an image with an ENTRYPOINT.  The probe runs without it."""
+    entrypoint: Sequence[str] = ()
+    """An image's ENTRYPOINT, without an init such as tini.  Empty if the probe was started through it."""
+    is_image_command: bool = False
+    """Whether `command` is the image's CMD."""
     replaces_release: bool = False
     """Whether another release runs.  `provision` would start a new worker in that one."""
 
@@ -46,6 +48,10 @@ class ReleaseFinding:
     def format_as_item(self) -> str:
         """Return it for an error's list, in which the remedy must stand deeper than the wrapped text."""
         return f"- {self}".replace("\n", "\n  ")
+
+
+AdmitEntrypoint = Callable[[Sequence[ReleaseFinding]], Awaitable[bool]]
+"""Takes the findings that are known without the image's ENTRYPOINT, and returns whether that may run, and migrate."""
 
 
 def list_definite_faults(findings: Iterable[ReleaseFinding]) -> frozenset[str]:

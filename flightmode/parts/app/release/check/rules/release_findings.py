@@ -70,6 +70,11 @@ _WORKER_AFTER_CODE: Final = (
     "If the running release can't start that worker, first deploy with --despite-findings, and then add it. "
     "Tasks wait in their queue meanwhile."
 )
+_UNUSED_FIELDS: Final = (
+    "Or, if no file is ever stored that way, deploy once with --despite-findings. "
+    "Later deploys only warn, until a release adds another file field."
+)
+_SHOWN_FIELDS: Final = 20
 _SHOWN_ASSETS: Final = 5
 _LONGEST_ASSET_TEXT: Final = 200
 _ASSET_REMEDIES: Final = (
@@ -87,23 +92,33 @@ def judge_release(answers: Sequence[ReleaseFacts], setup: ReleaseSetup) -> list[
             replace(finding, explains_crash=finding.explains_crash or finding.is_sure)
             for finding in (*_judge_load(facts, setup), *_judge_databases(facts, setup))
         ]
-        for finding in (
+        sure_if_exact = [
             *startup_findings,
             *_judge_keys(facts, answers, setup),
             *_judge_debug_and_hosts(facts, setup),
             *_judge_server(facts),
-            *_judge_folders(facts, setup),
             *_judge_services(facts, setup),
             *_judge_workers(facts, setup),
-        ):
+        ]
+        for finding in sure_if_exact:
             findings.setdefault(finding.text, replace(finding, is_sure=finding.is_sure and facts.is_exact))
-    return [_allow_for_entrypoint(finding) if setup.has_entrypoint else finding for finding in findings.values()]
+        for finding in _judge_folders(facts, setup):
+            findings.setdefault(finding.text, finding)
+    return list(findings.values())
 
 
-def _allow_for_entrypoint(finding: ReleaseFinding) -> ReleaseFinding:
-    """An ENTRYPOINT may set variables or write settings, so no finding is sure."""
-    doubt = "The check ran without the image's ENTRYPOINT. If that corrects this, ignore the warning."
-    return replace(finding, is_sure=False, remedy=(*finding.remedy, doubt))
+def judge_failed_entrypoint(killed_after_s: float | None) -> ReleaseFinding:
+    """Return the finding for an ENTRYPOINT that has not started the probe.
+
+    A failure is no definite fault: the script may want a port that the running release has.  But after a kill, a
+    migration may be half done, and the next start would repeat that.  The script's output may have secrets.
+    """
+    if killed_after_s is None:
+        text = "The image's ENTRYPOINT has ended without starting the check, which therefore ran without it."
+        return ReleaseFinding(text)
+    text = f"The image's ENTRYPOINT was killed, because it had not started its command after {killed_after_s:g} s."
+    remedy = "If it migrates, see that the database is in order, and give it more time: [app] start_s = 3600"
+    return ReleaseFinding(text, (remedy,), is_sure=True)
 
 
 def judge_removed_tasks(new: Sequence[ReleaseFacts], running: ReleaseFacts) -> Iterator[ReleaseFinding]:
@@ -341,7 +356,14 @@ def _judge_folders(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
             remedy = ()
         else:
             remedy = ("Only for files that may be lost with a machine:", suggest_folder(folder, facts, setup))
-        yield ReleaseFinding(text, remedy, folder.is_used and not _may_be_scratch_space(folder, facts))
+        is_exact = facts.is_exact or facts.are_storages_exact
+        is_sure = is_exact and folder.is_used and not _may_be_scratch_space(folder, facts)
+        faults = tuple(f"{text} {user}" for user in folder.users)
+        if folder.users:
+            more = f", and {len(folder.users) - _SHOWN_FIELDS} more" if len(folder.users) > _SHOWN_FIELDS else ""
+            text += f" It is used by {', '.join(folder.users[:_SHOWN_FIELDS])}{more}."
+            remedy = (*remedy, _UNUSED_FIELDS) if is_sure else remedy
+        yield ReleaseFinding(text, remedy, is_sure, faults=faults)
 
 
 def _may_be_scratch_space(folder: FolderFact, facts: ReleaseFacts) -> bool:
@@ -379,9 +401,8 @@ def _judge_workers(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
         return
     commands = "\n".join((setup.command, *setup.workers, *setup.jobs))
     # A script of the user's may start any worker, and so may an image's command that is not known here.
-    has_unknown = re.search(r"\{cmd\}|\.sh|^(ba)?sh [^-]|^[\w.]*/", setup.command) or any(
-        not re.search(r"\b(beat|flower|rqscheduler)\b", worker) for worker in setup.workers
-    )
+    has_script = setup.entrypoint or re.search(r"\{cmd\}|\.sh|^(ba)?sh [^-]|^[\w.]*/", setup.command)
+    has_unknown = has_script or any(not re.search(r"\b(beat|flower|rqscheduler)\b", worker) for worker in setup.workers)
     for queue in facts.queues:
         if not re.search(_WORKER_PATTERNS.get(queue.library, re.escape(queue.library)), commands):
             lines = [f"[app.workers] {queue.library} = {json.dumps(queue.command)}"]

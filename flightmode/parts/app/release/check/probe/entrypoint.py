@@ -1,0 +1,66 @@
+"""Decides how the probe takes an image's ENTRYPOINT into account."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+from .facts import ReleaseProbeRequest
+from .server_command import ProbeScript, count_nesting, replace_server, split_commands
+from .start_files import read_script
+
+_ALL_ARGUMENTS = re.compile(r'"?\$\{?[@*]\}?"?')
+_READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
+_BRANCHES = re.compile(r"\$\{?[#1]")
+_DETACHES = re.compile(r"(?<!&)&\s|--(detach|daemon)|\b(multi|service \S+) start\b|\bsupervisord\b")
+_FUNCTION = re.compile(r"(?ms)^(function +[\w-]+ *(\(\))?|[\w-]+ *\(\))\s*\{ *\n.*?^\}")
+"""In a function, `$1` is no argument of the script."""
+_LAUNCHER = re.compile(
+    r"((exec|eval|env|tini|dumb-init|nice|nohup|ddtrace-run|opentelemetry-instrument|(poetry|uv|pipenv|pdm) run"
+    r"|newrelic-admin run-program|(gosu|su-exec|s6-setuidgid|envdir) \S+|setpriv|runuser -u \S+|-\S+) )*"
+)
+"""The words before a command that only start it."""
+
+
+def _read_entrypoint_script(entrypoint: list[str]) -> str:
+    if len(entrypoint) > 2 and re.fullmatch(r"-[a-z]*c", entrypoint[1]):
+        return entrypoint[2]
+    return next(filter(None, map(read_script, entrypoint)), "")
+
+
+def prepares_any_command(request: ReleaseProbeRequest) -> bool:
+    """Whether the ENTRYPOINT is a script that does the same for each command, and then starts it.
+
+    Only such a one is run.  Any other might serve in the probe's place, or start a worker of the unchecked release.
+    """
+    script = _read_entrypoint_script(request.entrypoint)
+    top_level = _FUNCTION.sub("", script)
+    if not request.command or _names_entrypoint(request) or _BRANCHES.search(top_level) or _DETACHES.search(script):
+        return False
+    nesting = 0
+    for words in split_commands(top_level):
+        nesting += count_nesting(words)
+        if not nesting and _ALL_ARGUMENTS.fullmatch(words[-1]):
+            launcher = "".join(f"{Path(word).name} " for word in words[:-1])
+            if _LAUNCHER.fullmatch(launcher):
+                return True
+    return False
+
+
+def _names_entrypoint(request: ReleaseProbeRequest) -> bool:
+    return not request.is_image_command and f"{request.command} ".startswith(f"{shlex.join(request.entrypoint)} ")
+
+
+def follow_start(request: ReleaseProbeRequest, probe: str) -> ProbeScript | None:
+    """Do what `replace_server` does, for the ENTRYPOINT and the command as `machines/run_image.py` joins them."""
+    command_script = replace_server(request.command, probe, Path())
+    if not request.entrypoint or request.runs_entrypoint or _names_entrypoint(request):
+        return command_script
+    entrypoint = shlex.join(request.entrypoint)
+    script = _read_entrypoint_script(request.entrypoint)
+    if script and not _READS_ARGUMENTS.search(script):
+        return replace_server(entrypoint, probe, Path()) if request.is_image_command else command_script
+    if script and command_script:
+        return ProbeScript(command_script.text, is_exact=False)
+    return replace_server(f"{entrypoint} {request.command}", probe, Path())
