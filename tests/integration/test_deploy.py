@@ -20,10 +20,12 @@ from flightmode.config import parse_config
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseMisconfigured, ReleaseUnhealthy
 from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.model.app.releases import DeployResult
+from flightmode.model.cluster.signing_keys import OrderKeys
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, News
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.deploy.over_ssh import Deployer
+from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.remote.port import RemoteHost
@@ -115,7 +117,8 @@ def machine_in(base: Path, name: str) -> Scratch:
 
 
 @pytest.fixture
-def bed() -> Iterator[Bed]:
+def bed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bed]:
+    monkeypatch.setattr(deploy_machines, "read_order_keys", lambda _: OrderKeys(("order key",)))
     with tempfile.TemporaryDirectory(prefix="fm-deploy-", dir="/var/tmp") as name:
         base = Path(name)
         base.chmod(0o755)
