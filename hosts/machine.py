@@ -28,6 +28,8 @@ _LOOP_DEVICES = "c /dev/loop-control 0600 - - - 10:237\n" + "".join(
     f"b /dev/loop{number} 0600 - - - 7:{number}\n" for number in range(64)
 )
 """A real server has these, and the containers' writable layers need one."""
+_TUN_DEVICE = "z /dev/net/tun 0666\n"
+"""On a real server, udev sets this mode."""
 
 
 @dataclass(frozen=True)
@@ -89,7 +91,7 @@ class Machine:
             (self.root / path).parent.mkdir(parents=True, exist_ok=True)
             (self.root / path).write_text(text)
         (self.root / "etc/tmpfiles.d").mkdir(exist_ok=True)
-        (self.root / "etc/tmpfiles.d/loop-devices.conf").write_text(_LOOP_DEVICES)
+        (self.root / "etc/tmpfiles.d/devices.conf").write_text(_LOOP_DEVICES + _TUN_DEVICE)
         key = self.root / "etc/ssh/ssh_host_ed25519_key"
         if not key.exists():
             run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", self.name, "-f", str(key))

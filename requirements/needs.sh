@@ -112,6 +112,8 @@ missing_images() {
     command -v runc >/dev/null || echo runc
     command -v crun >/dev/null || echo crun
     command -v catatonit >/dev/null || echo catatonit
+    command -v tini-static >/dev/null || echo tini
+    command -v slirp4netns >/dev/null || echo slirp4netns
     [ -e /usr/share/doc/netavark ] || echo netavark
     command -v docker-registry >/dev/null || echo docker-registry
     command -v zstd >/dev/null || echo zstd

@@ -43,6 +43,13 @@ class Image(Section):
     entrypoint: tuple[Line, ...] | None = Field(
         default=None, description="Replaces the image's ENTRYPOINT, and `[]` removes it. Default: the image's."
     )
+    port: int | None = Field(
+        default=None,
+        ge=1,
+        le=65535,
+        description="The port on which the image's web server listens, as on the right side of `docker run -p`. It is "
+        "the web server's `$PORT`, and applies from the next deploy. Default: `entry.port`.",
+    )
     disposable_volumes: tuple[Line, ...] = Field(
         default=(),
         description='The paths in the container whose files may be lost at any time, like `["/app/thumbnails"]`. '

@@ -233,7 +233,8 @@ def staging_runs_an_image(lab: ImageLab) -> None:
     (lab.me.home / "scrub.sql").write_text("UPDATE people SET name = 0;\n")
     lab.me.does("backup", "now")
     lab.me.does("staging", "up", "--on", "fra", "--scrub", str(lab.me.home / "scrub.sql"), "--database", "app")
-    assert lab.deploy(make_image("staged"), options=("--staging",)).status == 0
+    # Production has this port on the same machine.
+    assert lab.deploy(make_image("staged", "exec httpd -f -p 8000"), options=("--staging",)).status == 0
     for name in ("migration", "mail", "job"):
         until_blocking(lambda name=name: lab.read_notes(name, STAGING.home) == {"staged"}, name, PATIENCE_S)
     assert lab.list_served() == {"two"}
@@ -278,9 +279,9 @@ def a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab: ImageLab) -> N
     assert lab.deploy(make_image("three", Cmd=["sh", "serve.sh"])).status == 0
     settings = tomlkit.parse(lab.me.toml.read_text())
     del settings["jobs"]
-    settings["app"] = {"command": "{cmd}", "image": {"dockerfile": "Dockerfile"}}
+    settings["app"] = {"command": "{cmd}", "image": {"dockerfile": "Dockerfile", "port": 80}}
     dockerfile = (
-        'FROM scratch\nCOPY httpd /\nCOPY . /site\nWORKDIR /site\nEXPOSE 8000\nCMD ["/httpd", "-f", "-p", "8000"]\n'
+        'FROM scratch\nCOPY httpd /\nCOPY . /site\nWORKDIR /site\nUSER 1234\nCMD ["/httpd", "-f", "-p", "80"]\n'
     )
     shutil.copy(BUSYBOX, lab.site.project / "httpd")
     commit(lab.site.project, {"Dockerfile": dockerfile, **list_site_files("built", "")})
@@ -289,8 +290,14 @@ def a_dockerfile_without_a_shell_is_built_and_deployed_by_ci(lab: ImageLab) -> N
     argv = [*lab.me.program, "ci", "add", "github", "--config", str(lab.me.toml)]
     secret = subprocess.check_output(argv, text=True, env=lab.me.environment)
     in_ci = {**lab.me.environment, "FLIGHTMODE_DEPLOY_SECRET": secret}
-    assert lab.me.types("deploy", str(lab.site.project), environment=in_ci).status == 0
-    assert lab.list_served() == {"built"}
+    with lab.site.customers():
+        began_s = time.monotonic()
+        assert lab.me.types("deploy", str(lab.site.project), environment=in_ci).status == 0
+        assert lab.list_served() == {"built"}
+        # Each release keeps its own port.
+        lab.me.does("rollback")
+        assert lab.list_served() == {"three"}
+        assert lab.site.list_failures(began_s) == []
 
 
 def test_images_run_beside_source_releases() -> None:

@@ -46,6 +46,7 @@ EXCEPTIONS = {
         "parts/app/release/image/build_image.py": 1,
         "parts/app/machines/run_image.py": 7,
         "parts/app/machines/make_user_namespace.py": 1,
+        "parts/app/machines/run_in_network.py": 1,
         "parts/app/release/image/build_context.py": 2,
         "parts/app/release/source/wheel_survey.py": 3,
         "parts/app/release/check/probe/main.py": 2,

@@ -1,4 +1,4 @@
-"""`run-image`, `load_image.py` and `layer_scan.py` with this computer's podman, and a /var/lib that is the test's.
+"""`run-image`, `load_image.py` and `layer_scan.py` with this computer's podman, and the test's /var/lib and network.
 
 There is no systemd here, and so no sandbox.  tests/hosts/test_images.py has that.
 """
@@ -10,11 +10,13 @@ import os
 import platform
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tarfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -28,7 +30,7 @@ from flightmode.machine import layer_scan
 from flightmode.model.app.app_report import LayersReport
 from flightmode.model.app.image_release import ARCHITECTURES
 from flightmode.parts.app.machines import make_user_namespace
-from flightmode.parts.app.machines.image_access import render_run_image_program
+from flightmode.parts.app.machines.image_access import render_image_programs
 from flightmode.parts.app.release.image import load_image
 from flightmode.parts.app.workers import worker_processes
 from flightmode.parts.app.workers.provision.monitoring import build_layer_scan_argv, build_layer_scan_settings
@@ -36,12 +38,13 @@ from flightmode.parts.app.workers.rules.layers import parse_layer_scan
 from flightmode.remote.system_python import module_source_argv
 from tests.images import Entry, Files, list_busybox_files, write_tar
 from tests.unit.provision.plan_setup import TEXT
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(
-        os.geteuid() != 0 or not all(map(shutil.which, ("podman", "crun", "catatonit"))),
-        reason="needs root, podman, crun and catatonit",
+        os.geteuid() != 0 or not all(map(shutil.which, ("podman", "crun", "catatonit", "tini-static", "slirp4netns"))),
+        reason="needs root, podman, crun, catatonit, tini and slirp4netns",
     ),
 ]
 
@@ -49,6 +52,14 @@ ROOT = "/var/lib/app"
 NOBODY = 65534
 FIRST_ID = 1_900_200_001
 BASE = {**list_busybox_files(), "etc/passwd": "root:x:0:0::/root:/bin/sh\n"}
+ADDRESS = "10.77.0.2"
+IPV6_ADDRESS = "fd77::2"
+NETWORK = f"""ip link set lo up; ip link add eth0 type veth peer eth1; ip link set eth0 up; ip link set eth1 up
+ip address add {ADDRESS}/24 dev eth0; ip route add default via 10.77.0.1
+ip address add {IPV6_ADDRESS}/64 dev eth0 nodad; ip route add default via fd77::1
+mount -t tmpfs tmpfs /dev/net; mknod -m 666 /dev/net/tun c 10 200
+echo nameserver 127.0.0.53 > /var/lib/resolv.conf; mount --bind /var/lib/resolv.conf /etc/resolv.conf"""
+WEB = {"FLIGHTMODE_RUN_IN_NETWORK": f"{ROOT}/run-in-network", "PORT": "8001"}
 WAITS = "trap 'sleep 0.3; echo finished; exit 0' TERM INT; echo ready; while :; do sleep 0.1; done"
 
 
@@ -60,7 +71,7 @@ class Machine:
     holder_pid: int
 
     def enter(self, directory: str = "/") -> list[str]:
-        return ["nsenter", "--mount", f"--target={self.holder_pid}", "env", f"--chdir={directory}"]
+        return ["nsenter", "--mount", "--net", f"--target={self.holder_pid}", "env", f"--chdir={directory}"]
 
     def start(self, release: str, *words: str, **variables: str) -> subprocess.Popen[str]:
         as_app = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"]
@@ -72,6 +83,43 @@ class Machine:
         with self.start(release, *words, **variables) as process:
             output, _ = process.communicate(timeout=60)
         return process.returncode, output
+
+    def open_socket(self, kind: int = socket.SOCK_STREAM, family: int = socket.AF_INET) -> socket.socket:
+        def open_inside() -> socket.socket:
+            with Path(f"/proc/{self.holder_pid}/ns/net").open() as namespace:
+                os.setns(namespace)
+            return socket.socket(family, kind)
+
+        with ThreadPoolExecutor(1) as thread:
+            opened = thread.submit(open_inside).result()
+        opened.settimeout(30)
+        return opened
+
+    def is_port_open(self) -> bool:
+        return bool(subprocess.check_output([*self.enter(), "ss", "-Htln", "sport = :8001"]))
+
+    def connect(self) -> socket.socket:
+        """Connect to the site's port, as soon as that is open."""
+        until_blocking(self.is_port_open, "the site's port is open", 30)
+        client = self.open_socket()
+        client.connect(("127.0.0.1", 8001))
+        return client
+
+    def fetch(self, path: str) -> bytes:
+        with self.connect() as client, client.makefile("rb") as answer:
+            client.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+            return answer.read().partition(b"\r\n\r\n")[2]
+
+    @contextmanager
+    def serve(self, release: str, command: str, **variables: str) -> Iterator[subprocess.Popen[str]]:
+        """Start the web server, whose command must print a line when it is ready."""
+        with self.start(release, "command", command, **WEB, **variables) as server:
+            try:
+                assert server.stdout is not None
+                assert server.stdout.readline()
+                yield server
+            finally:
+                server.kill()
 
     def call_loader(self, release: str, verb: str, spare_bytes: int = 0) -> tuple[int, str]:
         directories = (f"{ROOT}/releases", f"{ROOT}/images", f"{ROOT}/chunks", "/var/lib/containers/nobody")
@@ -105,12 +153,13 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         (lib / name).mkdir(parents=True)
         os.chown(lib / name, NOBODY, NOBODY)
     (lib / "app/containers/userns").touch()
-    program = lib / "app/run-image"
-    program.write_text(render_run_image_program(SimpleNamespace(containers_dir=f"{ROOT}/containers")))
-    program.chmod(0o755)
+    paths = {"run_image_program": lib / "app/run-image", "run_in_network_program": lib / "app/run-in-network"}
+    for program, text in render_image_programs(SimpleNamespace(containers_dir=f"{ROOT}/containers", **paths)).items():
+        Path(program).write_text(text)
+        Path(program).chmod(0o755)
     # crun refuses a mixture of both versions of cgroups.
     mounts = 'mount --bind "$0" /var/lib; mount -t cgroup2 -o ro none /sys/fs/cgroup'
-    hold = ["unshare", "--mount", "sh", "-ec", f"{mounts}; echo; read -r _", lib]
+    hold = ["unshare", "--mount", "--net", "sh", "-ec", f"{mounts}; {NETWORK}; echo; read -r _", lib]
     with subprocess.Popen(hold, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
         assert holder.stdout.readline()
@@ -263,6 +312,107 @@ def test_a_shell_is_looked_for_inside_the_image(machine: Machine) -> None:
     links = {"usr/local/bin": Entry(kind=tarfile.SYMTYPE, target="/usr/bin")}
     machine.load("a", links)
     assert (machine.lib / "app/releases/a/shell").read_text() == "/bin/sh"
+
+
+def test_a_program_that_cannot_run_gives_dockers_status(machine: Machine) -> None:
+    machine.load("a")
+    assert machine.run("a", "words", "absent")[0] == 127
+    assert machine.run("a", "words", "/etc/passwd")[0] == 126
+
+
+@pytest.mark.parametrize(
+    ("settings", "variables", "address"),
+    [({"port": 80, "user": "1234"}, {}, "0.0.0.0:80"), ({}, {"FLIGHTMODE_USUAL_PORT": "8000"}, "127.0.0.1:8000")],
+)
+def test_the_sites_port_leads_to_the_images(
+    machine: Machine, settings: dict[str, Any], variables: dict[str, str], address: str
+) -> None:
+    machine.load("a", **settings)
+    command = f"cd /run/flightmode; echo $PORT > port; httpd -p {address}; httpd -p 9090; {WAITS}"
+    with machine.open_socket() as taken:
+        taken.bind(("0.0.0.0", int(address.partition(":")[2])))
+        taken.listen()
+        with machine.serve("a", command, **variables) as server, machine.open_socket() as other:
+            assert machine.fetch("/port").decode() == f"{address.partition(':')[2]}\n"
+            assert other.connect_ex(("127.0.0.1", 9090)) != 0
+            server.terminate()
+            assert (server.communicate()[0], server.returncode) == ("finished\n", 0)
+
+
+def test_only_a_web_server_with_another_port_leaves_the_machines_network(machine: Machine) -> None:
+    machine.load("same", port=8001)
+    machine.load("other", port=80)
+    own = Path(f"/proc/{machine.holder_pid}/ns/net").readlink()
+    script = "readlink /proc/self/ns/net; echo $PORT"
+    assert machine.run("same", "command", script, **WEB, FLIGHTMODE_USUAL_PORT="8000") == (0, f"{own}\n8001\n")
+    assert machine.run("other", "command", script, PORT="8001") == (0, f"{own}\n8001\n")
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1", ADDRESS, IPV6_ADDRESS])
+def test_the_database_sees_the_applications_user_behind_a_fixed_port(machine: Machine, address: str) -> None:
+    machine.load("a", port=80, user="1234")
+    family, host = (socket.AF_INET6, f"[{address}]") if ":" in address else (socket.AF_INET, address)
+    with machine.open_socket(family=family) as database:
+        database.bind((address, 6432))
+        database.listen()
+        command = f"echo ready; (echo query; sleep 60) | nc {address} 6432"
+        with (
+            machine.serve("a", command, DATABASE_URL=f"postgresql://app:word@{host}:6432/app"),
+            database.accept()[0] as client,
+        ):
+            assert client.recv(100) == b"query\n"
+            clients = subprocess.check_output([*machine.enter(), "ss", "-Htne", "dport = :6432"], text=True)
+            assert f"uid:{NOBODY} " in clients
+
+
+def test_a_resolver_on_the_machines_loopback_answers_behind_a_fixed_port(machine: Machine) -> None:
+    machine.load("a", port=80)
+    with machine.open_socket(socket.SOCK_DGRAM) as resolver:
+        resolver.bind(("127.0.0.53", 53))
+        with machine.serve("a", "echo ready; nslookup -type=a shop.test") as server:
+            query, asker = resolver.recvfrom(512)
+            record = b"\xc0\x0c\0\1\0\1\0\0\0\1\0\4" + socket.inet_aton("10.77.0.9")
+            resolver.sendto(query[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + query[12:] + record, asker)
+            assert "10.77.0.9" in server.communicate()[0]
+
+
+def test_the_last_response_arrives_whole_behind_a_fixed_port(machine: Machine) -> None:
+    content = os.urandom(2**23)
+    machine.load("a", {"large": content}, port=80)
+    with (
+        machine.serve("a", "echo ready; nc -l -p 80 -e cat /large") as server,
+        machine.connect() as client,
+        client.makefile("rb") as answer,
+    ):
+        assert answer.read() == content
+        assert server.wait() == 0
+
+
+def test_the_sites_port_is_closed_while_the_images_is(machine: Machine) -> None:
+    machine.load("a", {"page": "text"}, port=80)
+    home = machine.lib / "nobody"
+    follow = "until [ -e /var/lib/nobody/{0} ]; do sleep 0.05; done; {1}; echo {0}"
+    steps = {"start": "httpd -p 80", "stop": "killall httpd; while pidof httpd >&2; do :; done", "again": "httpd -p 80"}
+    script = "; ".join(follow.format(*step) for step in steps.items())
+    with machine.serve("a", f"echo ready; {script}; sleep 60") as server:
+        assert server.stdout is not None
+        for step in steps:
+            assert machine.is_port_open() == (step == "stop")
+            (home / step).touch()
+            assert server.stdout.readline() == f"{step}\n"
+            if step == "stop":
+                machine.connect().close()
+                until_blocking(lambda: not machine.is_port_open(), "the site's port is closed", 30)
+            else:
+                assert machine.fetch("/page") == b"text"
+
+
+def test_the_web_server_ends_with_its_network(machine: Machine) -> None:
+    machine.load("a", port=80)
+    with machine.serve("a", WAITS) as server:
+        search = ["pgrep", "--ns", str(machine.holder_pid), "--nslist", "net", "--exact", "slirp4netns"]
+        os.kill(int(subprocess.check_output(search)), signal.SIGKILL)
+        assert server.wait(30) == 1
 
 
 _LOOK = f"""import os, pathlib, runpy, subprocess, sys

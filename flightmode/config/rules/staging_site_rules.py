@@ -75,6 +75,7 @@ def _check_separation(config: Config) -> Iterator[ConfigProblem]:
     if app.staging.secrets_file is not None and app.staging.secrets_file == app.secrets_file:
         text = 'is production\'s file: name one of its own, like "secrets/staging.env"'
         yield ConfigProblem("app.staging.secrets_file", text)
-    if "PORT" not in app.command and re.search(rf"(:|(-p|--port)[ =]*){port}\b", app.command):
+    # On the staging site, an image has a network of its own.
+    if app.image is None and "PORT" not in app.command and re.search(rf"(:|(-p|--port)[ =]*){port}\b", app.command):
         text = f"names the port {port}, so the staging site would take production's: write $PORT"
         yield ConfigProblem("app.command", text)

@@ -162,6 +162,10 @@ class AppInstance:
         return f"{self.directory}/run-image"
 
     @property
+    def run_in_network_program(self) -> str:
+        return f"{self.directory}/run-in-network"
+
+    @property
     def prune_images_script(self) -> str:
         """Removes from podman's store what no release needs.  Each load of an image writes it."""
         return f"{self.directory}/prune-images"

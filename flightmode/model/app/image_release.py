@@ -58,3 +58,5 @@ class ImageRelease:
     """The exposed TCP ports."""
     volumes: tuple[str, ...] = ()
     stop_signal: str = ""
+    port: int | None = None
+    """`app.image.port` at the time of the deploy."""

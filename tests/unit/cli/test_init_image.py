@@ -165,13 +165,13 @@ def test_a_dockerfile_in_an_unusual_place_is_named(capsys: Capture, path: str) -
     assert "--dockerfile PATH" in reasons
 
 
-@pytest.mark.parametrize(("port", "why"), [(80, "below 1024"), (6432, "proxy.port")])
-def test_a_port_that_can_not_be_used_is_named(capsys: Capture, port: int, why: str) -> None:
-    text = f"{COLLECTS}EXPOSE {port}\nCMD gunicorn -b :{port} site_.wsgi"
-    config, _, warnings = init(capsys, {**DJANGO, "Dockerfile": text})
-    assert config.entry.port == 8000
-    assert why in warnings
-    assert why in check(capsys)
+@pytest.mark.parametrize(("exposed", "port"), [("443 80", 80), ("2379", 2379)])
+def test_a_port_that_the_machine_can_not_give_is_forwarded(capsys: Capture, exposed: str, port: int) -> None:
+    config, _, warnings = init(capsys, {"Dockerfile": GO.replace("3000", exposed), "main.go": ""})
+    assert config.app.image is not None
+    assert (config.entry.port, config.app.image.port, warnings, check(capsys)) == (8000, port, "", "")
+    TOML.write_text(TOML.read_text().replace(f"\nport = {port}\n", "\n"))
+    assert f"Set `port = {port}` in [app.image]" in check(capsys)
 
 
 @pytest.mark.parametrize(

@@ -22,6 +22,7 @@ def test_every_address_leads_to_the_copy_or_the_site_s_own_cache(tmp_path: Path)
 DB = "{database.host} {database.port} {database.password}"\nBROKER = "{cache.url}"\n"""
     assert build_staging_environment(parse_config(OWN + more), tmp_path, URL) == {
         "PORT": "8001",
+        "FLIGHTMODE_USUAL_PORT": "8000",
         "DATABASE_URL": URL,
         "PGSSLMODE": "require",
         "PGCHANNELBINDING": "require",

@@ -53,5 +53,6 @@ Reading order
   provision/          the units, the environment and the firewall
   runner/             the path from a conductor to a machine
   run_image.py        runs a command in an image, with podman.  `image_access.py` prepares a machine for that
+  run_in_network.py   gives an image's web server a network of its own, if its port is not the site's
   make_user_namespace.py  makes the user namespace in which podman runs
 """

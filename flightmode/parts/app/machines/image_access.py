@@ -10,7 +10,7 @@ from typing import Final
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
 from flightmode.model.app.app_report import LAYERS_TIMER, STALL_UNIT
 from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
-from flightmode.parts.app.machines import make_user_namespace, run_image
+from flightmode.parts.app.machines import make_user_namespace, run_image, run_in_network
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired.systemd_units import quote_argument
@@ -24,16 +24,29 @@ WEB_PORT_FILE: Final = f"{PRODUCTION.directory}/web-port.nft"
 IMAGE_RULES: Final = f"{PRODUCTION.directory}/image.nft"
 
 
-def render_run_image_program(at: AppInstance) -> str:
-    """Render `run_image.py`, with a first line that enters the containers' user namespace and a new mount namespace."""
+def render_image_programs(at: AppInstance) -> dict[str, str]:
+    """Render the programs by their paths.  The first enters the containers' user namespace and a mount namespace."""
     enter = f"/usr/bin/nsenter --preserve-credentials --user={at.containers_dir}/userns /usr/bin/unshare --mount"
-    return f"#!/usr/bin/env -S {enter} {SYSTEM_PYTHON} -IS\n{inspect.getsource(run_image)}"
+    return {
+        at.run_image_program: f"#!/usr/bin/env -S {enter} {SYSTEM_PYTHON} -IS\n{inspect.getsource(run_image)}",
+        at.run_in_network_program: f"#!{SYSTEM_PYTHON} -IS\n{inspect.getsource(run_in_network)}",
+    }
 
 
 def list_container_properties(at: AppInstance) -> list[str]:
     """Return the only [Service] lines in which an image's sandbox differs.  They are podman's, and not the image's."""
     paths = " ".join(f"-{at.containers_dir}/{name}" for name in ("layers", "layers-spare", "hidden/proc"))
     return ["RestrictNamespaces=user mnt pid ipc", f"ReadWritePaths={paths}"]
+
+
+def list_network_properties(at: AppInstance) -> list[str]:
+    """Return the further [Service] lines of the web server.  They serve `run_in_network.py`, and not the image."""
+    return [
+        f"Environment={run_image.NETWORK_VARIABLE}={at.run_in_network_program}",
+        "RestrictNamespaces=net",
+        "BindPaths=-/dev/net/tun",
+        "DeviceAllow=/dev/net/tun rw",
+    ]
 
 
 def render_prepare_script(at: AppInstance) -> str:
@@ -87,9 +100,10 @@ def prepare_for_image(at: AppInstance) -> str:
     if at == PRODUCTION:
         needs.append(f"Wants={LAYERS_TIMER}")
     drop_in = ["[Unit]", *needs, "[Service]", *list_container_properties(at)]
-    content = sh(t"printf '%s\\n' {drop_in}")
     lines = [render_durable_write(sh(t"printf '%s\\n' {_render_repair_unit(at)}"), f"{UNITS}/{_name_repair_unit(at)}")]
     for path in list_drop_ins(at):
+        network = list_network_properties(at) if path.startswith(f"{UNITS}/{at.web_unit}.d/") else []
+        content = sh(t"printf '%s\\n' {[*drop_in, *network]}")
         lines += [f'mkdir -p "$(dirname {path})"', render_durable_write(content, path)]
     lines += [render_flush_directories(UNITS), "systemctl daemon-reload"]
     if at == PRODUCTION:

@@ -43,6 +43,10 @@ ENTRYPOINT_S_VARIABLE = "FLIGHTMODE_ENTRYPOINT_S"
 """A deploy may allow more time with it, because the first start of a release may migrate."""
 SHELL_FILE = "shell"
 """A file in the release, with the path of the image's shell.  It is empty if there is none."""
+NETWORK_VARIABLE = "FLIGHTMODE_RUN_IN_NETWORK"
+"""The path of `run_in_network.py`.  Only the web server's unit has this variable."""
+USUAL_PORT_VARIABLE = "FLIGHTMODE_USUAL_PORT"
+"""On the staging site, the port that an image without `app.image.port` has in production."""
 _COMPLAIN_S = 10.0
 """When a web server or a worker logs that it is still not started.  A failed health check shows that log."""
 _IMAGE_COMMAND = "{cmd}"
@@ -55,10 +59,15 @@ _SHARED = "/run/flightmode"
 """Where the container finds the scripts below, and leaves what they record."""
 _MACHINE_VARIABLES = re.compile(
     r"PATH|SHELL|SHLVL|_|(OLD)?PWD|FLIGHTMODE_ENTER_IMAGE|JOURNAL_STREAM|CACHE_DIRECTORY|MEMORY_PRESSURE_\w+"
+    f"|{NETWORK_VARIABLE}|{USUAL_PORT_VARIABLE}"
 )
+_SERVICE_VARIABLES = ("DATABASE_URL", "CACHE_URL", "QUEUE_URL")
+_LOOPBACK_ADDRESS = re.compile(r"[/@]((?:127\.[0-9.]+|\[::1\]):[0-9]+)(?:[/?]|$)")
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
 """The kernel ends this process namespace with this process."""
+_INIT = "/usr/bin/tini-static"
+"""Docker's init.  Podman's own exits with 1 if the program is missing, and not with 127."""
 _SHELLS = ("sh", "ash", "dash", "bash")
 _INITS = ("tini", "tini-static", "dumb-init", "catatonit")
 """The ENTRYPOINT of many images."""
@@ -195,6 +204,18 @@ def merge_environment(image: dict[str, Any], given: dict[str, str], user: str) -
     return {"PATH": _DEFAULT_PATH, **image_variables, **app_variables}
 
 
+def plan_network(image: dict[str, Any], given: dict[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Return the variables that change, and the words before podman's.  Both are empty on the machine's network."""
+    if NETWORK_VARIABLE not in given:
+        return {}, []
+    port = str(image.get("port") or given.get(USUAL_PORT_VARIABLE) or given["PORT"])
+    if port == given["PORT"]:
+        return {}, []
+    urls = (given.get(name, "").replace("localhost:", "127.0.0.1:") for name in _SERVICE_VARIABLES)
+    services = {address for url in urls for address in _LOOPBACK_ADDRESS.findall(url)}
+    return {"PORT": port}, [given[NETWORK_VARIABLE], given["PORT"], port, " ".join(sorted(services))]
+
+
 def plan_start(
     mode: str, asked: list[str], image: dict[str, Any], variables: dict[str, str], shell: str, *, is_job: bool = False
 ) -> Start:
@@ -292,6 +313,7 @@ runroot = "{_SCRATCH}/run"
     (_SCRATCH / "containers.conf").write_text(f"""[containers]
 keyring = false
 default_sysctls = []
+init_path = "{_INIT}"
 [network]
 network_backend = "netavark"
 network_config_dir = "{_SCRATCH}/networks"
@@ -571,7 +593,8 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
     """Run the command, and return its exit status."""
     image = json.loads((release.parent.parent / "images" / release.name).read_bytes())
     given = dict(os.environ)
-    variables = merge_environment(image, given, user)
+    port_variable, in_network = plan_network(image, given)
+    variables = merge_environment(image, given, user) | port_variable
     shell = (release / SHELL_FILE).read_text()
     start = plan_start(mode, asked, image, variables, shell, is_job="FLIGHTMODE_JOB" in given)
     shared = _SCRATCH / "shared"
@@ -582,7 +605,7 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
     mounts = [f"{shared}:{_SHARED}", *list_mounts(mode, asked, user, given)]
     tag = f"localhost/release:{release.name}"
     options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, given, podman_variables)]
-    words = ["podman", "run", *options, tag, *start.words[1:]]
+    words = [*in_network, "podman", "run", *options, tag, *start.words[1:]]
     status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
     if mode == "build":
         if status == 0:

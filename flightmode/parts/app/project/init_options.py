@@ -72,7 +72,7 @@ def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, Proj
         remedy = "Repair that, and commit. Or add --skip-unreadable, and complete [app] yourself."
         raise ProjectUnfit("\n".join((*draft.unreadable, advice, remedy)), hint="flightmode init --help")
     tables |= build_app_tables(draft, options.project, home)
-    if draft.port is not None:
+    if draft.is_port_free:
         tables["entry"] = {**tables.get("entry", {}), "port": draft.port}
     return ExtraSettings(tables, draft.guesses, partial(write_secrets, draft)), draft
 
@@ -212,6 +212,8 @@ def _build_image_table(draft: ProjectDescription) -> dict[str, Any]:
         table["options"] = draft.image_options
     if draft.entrypoint is not None:
         table["entrypoint"] = draft.entrypoint
+    if draft.port is not None and not draft.is_port_free:
+        table["port"] = draft.port
     return table
 
 

@@ -133,6 +133,8 @@ def find_image_problem(image: ImageRelease) -> str:
     """Return why the machines would refuse this image, or an empty string."""
     if image.architecture not in ARCHITECTURES.values():
         return f"it is for the architecture {image.architecture[:20]!r}"
+    if image.port is not None and not 0 < image.port < 2**16:
+        return f"{image.port} is no TCP port"
     if not 0 < len(image.layers) <= MOST_LAYERS:
         return f"it has {len(image.layers)} layers, and must have between 1 and {MOST_LAYERS}"
     if (size := sum(layer.size for layer in image.layers)) > LARGEST_IMAGE_BYTES:

@@ -109,8 +109,9 @@ def _find_image_warnings(config: Config, project: ProjectFiles, dockerfile: str,
     if app.command == IMAGE_COMMAND and (sign := image.find_development_sign(image.start_command)):
         yield f"The image starts a server for development: `{sign}`. Write one for production into app.command."
     if app.command == draft.command:
-        if draft.port and config.entry.port not in (draft.port, *image.stage.ports):
-            yield f"The image's port is {draft.port}, but entry.port is {config.entry.port}. Its server must use that."
+        port = (app.image and app.image.port) or config.entry.port
+        if draft.port and port not in (draft.port, *image.stage.ports):
+            yield f"The image's port is {draft.port}, not {port}. Set `port = {draft.port}` in [app.image]."
         yield from draft.start_gaps
     if draft.lacks_migration and not app.migrate:
         yield draft.lacks_migration

@@ -13,6 +13,7 @@ from flightmode.model.app.app_environment_placeholders import PLACEHOLDER, fill_
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.model.app.uploads import BUCKET_VARIABLE, KEY_VARIABLES
 from flightmode.parts.app.machines.provision.environment import read_app_secrets
+from flightmode.parts.app.machines.run_image import USUAL_PORT_VARIABLE
 from flightmode.parts.app.uploads.access import build_upload_variables
 from flightmode.shell_template import sh
 
@@ -29,7 +30,7 @@ _OWN_ADDRESS: Final = re.compile(r"([\w+]+://)?[\0*.:@]*(\0|localhost|127\.0\.0\
 def build_staging_environment(config: Config, home: Path, database_url: str) -> dict[str, str]:
     """Return the site's variables.  `config` is production's.  Raises like `read_app_secrets`."""
     staging = config.app.staging
-    builtin = {"PORT": str(staging.port), "DATABASE_URL": database_url}
+    builtin = {"PORT": str(staging.port), USUAL_PORT_VARIABLE: str(config.entry.port), "DATABASE_URL": database_url}
     if config.cache.memory_mb is not None:
         cache_url = f"redis://127.0.0.1:{staging.cache_port}"
         builtin |= {"CACHE_URL": f"{cache_url}/0", "QUEUE_URL": f"{cache_url}/{QUEUE_DATABASE}"}

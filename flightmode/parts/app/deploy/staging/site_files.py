@@ -12,7 +12,7 @@ from flightmode.model.app.app_paths import STAGING
 from flightmode.model.hosts.durable_shell import render_flush
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON, release_python_argv
 from flightmode.parts.app.deploy.staging.provision import LIST_UNITS, REMOVE_UNITS
-from flightmode.parts.app.machines.image_access import render_run_image_program
+from flightmode.parts.app.machines.image_access import render_image_programs
 from flightmode.parts.app.machines.provision.environment import render_environment_file
 from flightmode.parts.app.machines.provision.staging_site_isolation import (
     CACHE_UNIT,
@@ -66,11 +66,9 @@ def list_site_files(config: Config, variables: Mapping[str, str], copy_address: 
     units = render_app_units(site)
     if config.cache.memory_mb is not None:
         units[CACHE_UNIT] = _render_cache_unit(site, config.app.staging.cache_port)
+    programs = {STAGING.run_script: render_run_script(MEMORY_PERCENT), **render_image_programs(STAGING)}
     return [
-        DesiredFile(STAGING.run_script, render_run_script(MEMORY_PERCENT).encode(), Ownership(0o755, "root:root")),
-        DesiredFile(
-            STAGING.run_image_program, render_run_image_program(STAGING).encode(), Ownership(0o755, "root:root")
-        ),
+        *(DesiredFile(path, text.encode(), Ownership(0o755, "root:root")) for path, text in programs.items()),
         DesiredFile(COPY_RULE, render_copy_rule(*copy_address).encode(), PUBLIC),
         *(DesiredFile(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units.items()),
         DesiredFile(STAGING.environment_file, render_environment_file(variables), Ownership(0o600, "root:root")),

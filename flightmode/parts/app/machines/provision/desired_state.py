@@ -6,7 +6,7 @@ from pathlib import Path
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.model.app import app_paths
-from flightmode.parts.app.machines.image_access import render_run_image_program
+from flightmode.parts.app.machines.image_access import render_image_programs
 from flightmode.parts.app.machines.provision.environment import build_app_environment, render_environment_file
 from flightmode.parts.app.machines.provision.temporary_files import build_cleanup_file
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT, SLICE, render_app_units, render_slice_unit
@@ -51,10 +51,9 @@ def add_app(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHos
             slice_file,
             build_cleanup_file(app_paths.PRODUCTION),
             DesiredFile(app_paths.RUN, RUN_SCRIPT.encode(), ROOT_OWNED),
-            DesiredFile(
-                app_paths.PRODUCTION.run_image_program,
-                render_run_image_program(app_paths.PRODUCTION).encode(),
-                ROOT_OWNED,
+            *(
+                DesiredFile(path, text.encode(), ROOT_OWNED)
+                for path, text in render_image_programs(app_paths.PRODUCTION).items()
             ),
         ),
         app_files=(

@@ -14,6 +14,9 @@ class ProjectDescription:
     image_options: list[str] = field(default_factory=list)
     entrypoint: list[str] | None = None
     port: int | None = None
+    """The port on which the image listens."""
+    is_port_free: bool = False
+    """Whether it can be `entry.port` too, so that no request needs forwarding."""
     command: str = ""
     build: list[str] = field(default_factory=list)
     migrate: list[str] = field(default_factory=list)

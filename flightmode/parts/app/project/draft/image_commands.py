@@ -154,7 +154,7 @@ def _find_container_host(text: str, hosts: Collection[str]) -> str:
 def describe_port(
     image: ProjectImage, processes: Sequence[Process], own_ports: Mapping[int, str], draft: ProjectDescription
 ) -> None:
-    """Set `entry.port` to the image's, or say why it can't be.  `own_ports` has the key of each of Flightmode's."""
+    """Set the port on which the image listens.  `own_ports` has the key of each of Flightmode's."""
     path = image.declared.dockerfile
     start = read_start_text(image, draft)
     server = "\n".join(match[0] for match in SERVER.finditer(start))
@@ -166,22 +166,16 @@ def describe_port(
     exposed = dict.fromkeys(image.stage.ports, path)
     exposed = {port: service.path for service in services for port in service.ports} | exposed
     ports = [port for port in exposed if port in fixed] or fixed or list(exposed)
-    usable = [port for port in ports if port >= 1024 and port not in own_ports]
-    if usable:
-        draft.port = usable[0]
+    free = [port for port in ports if port >= 1024 and port not in own_ports]
+    if ports and (free or not _PORT_VARIABLE.search(start)):
+        # The entry speaks plain HTTP to the image.
+        draft.port = min(free or ports, key=lambda port: port == 443)
+        draft.is_port_free = bool(free)
+        key = "entry.port" if free else "app.image.port"
         source = f"{exposed[draft.port]} exposes" if draft.port in exposed else "its web server listens on"
-        draft.guesses.append(f"entry.port is {draft.port}, because {source} that port.")
-    elif _PORT_VARIABLE.search(start):
-        return
-    elif not ports:
-        draft.guesses.append(
-            f"{path} exposes no port. Its web server must listen on entry.port, which it gets as $PORT."
-        )
-    else:
-        why = f"is Flightmode's {own_ports[ports[0]]}" if ports[0] >= 1024 else "is below 1024, and so needs root"
-        draft.start_gaps.append(
-            f"The image's port {ports[0]} {why}. Change its web server to listen on entry.port, which it gets as $PORT."
-        )
+        draft.guesses.append(f"{key} is {draft.port}, because {source} that port.")
+    elif not _PORT_VARIABLE.search(start):
+        draft.guesses.append(f"{path} exposes no port. If its web server ignores $PORT, set app.image.port.")
 
 
 def describe_build_options(image: ProjectImage, draft: ProjectDescription) -> None:

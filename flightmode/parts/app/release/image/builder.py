@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 
 from flightmode.config import Config
 from flightmode.errors import ChunksMissing
-from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
@@ -30,14 +29,12 @@ ReadChunk = Callable[[str], bytes]
 
 def advise_on_port(image: ImageRelease, config: Config, output: str) -> list[str]:
     """Name the image's port, if the output of a failed start shows that nothing has listened on ours."""
-    port = config.entry.port
+    port = image.port or config.entry.port
     if "Connection refused" not in output or not image.ports or port in image.ports:
         return []
     exposed = image.ports[0]
-    remedy = "Make the image listen on $PORT"
-    if exposed >= 1024 and config.app.instance == PRODUCTION:
-        remedy = f"Set `port = {exposed}` in [entry], and run `flightmode provision`"
-    return [f"The image exposes port {exposed}, and nothing listens on port {port}. {remedy}."]
+    remedy = f"set `port = {exposed}` in [app.image], run `flightmode provision`, and deploy again"
+    return [f"The image exposes port {exposed}. If it listens there, {remedy}."]
 
 
 @dataclass(slots=True)

@@ -75,6 +75,8 @@ def _name_lasting_tag(project: Path, app: Application) -> str:
 
 
 def _write_archive(image: ImageRelease, app: Application) -> bytes:
+    if app.image is not None:
+        image = replace(image, port=app.image.port)
     if app.image is not None and app.image.entrypoint is not None:
         image = replace(image, entrypoint=app.image.entrypoint)
     if app.command.strip() == IMAGE_COMMAND and not any((*image.entrypoint, *image.cmd)):

@@ -27,7 +27,7 @@ from flightmode.shell_template import sh
 
 FILES_DIR: Final = "files"
 """The directory in an image's release that has its static folders."""
-_PACKAGES: Final = ("podman", "crun", "catatonit", "netavark", "e2fsprogs")
+_PACKAGES: Final = ("podman", "crun", "tini", "netavark", "slirp4netns", "e2fsprogs")
 _ROOT_UNITS: Final = (
     *("podman.socket", "podman.service", "podman-restart.service"),
     *("podman-auto-update.timer", "podman-auto-update.service"),

@@ -130,7 +130,7 @@ async def test_a_deploy_stops_before_it_discards_files_in_a_layer(
     ("output", "ports", "remedy"),
     [
         ("Connection refused", (3000,), "`port = 3000`"),
-        ("Connection refused", (80,), "listen on $PORT"),
+        ("Connection refused", (80,), "`port = 80` in [app.image]"),
     ],
 )
 def test_a_remedy_is_offered_only_for_a_cause_that_was_seen(output: str, ports: tuple[int, ...], remedy: str) -> None:
@@ -138,6 +138,7 @@ def test_a_remedy_is_offered_only_for_a_cause_that_was_seen(output: str, ports: 
     (advice,) = advise_on_port(image, CONFIG, output)
     assert remedy in advice
     assert advise_on_port(image, CONFIG, "ImportError") == []
+    assert advise_on_port(replace(image, port=ports[0]), CONFIG, output) == []
 
 
 @pytest.mark.parametrize(("setting", "wanted"), [(None, ("/start",)), ((), ()), (("tini",), ("tini",))])
@@ -147,6 +148,11 @@ def test_the_setting_replaces_or_removes_the_entrypoint(
     image = replace(make_image(b"base"), entrypoint=("/start",))
     archive = pack._write_archive(image, Application(command="serve", image=Image(entrypoint=setting)))
     assert read_image(archive).entrypoint == wanted
+
+
+def test_a_release_keeps_the_port_with_which_it_was_deployed() -> None:
+    archive = pack._write_archive(make_image(b"base"), Application(command="serve", image=Image(port=80)))
+    assert read_image(archive).port == 80
 
 
 def read_chunks(machine: Scratch) -> set[bytes]:
