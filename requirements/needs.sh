@@ -350,6 +350,7 @@ need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the
         deploys) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
         entry) need wrk ;;
         hold | patroni) need peers ;;
+        images) need hosts images ;;
         instructions) need valgrind ;;
         major_upgrade | schemas | sizes) need_conda postgresql=18 ;;
         ntfy | outages) need_conda ntfy=2.21.0 ;;

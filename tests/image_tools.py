@@ -1,4 +1,4 @@
-"""A registry on loopback that wants a password, and a podman with its own storage."""
+"""A local registry that wants a password, and a podman with its own storage."""
 
 import base64
 import hashlib
@@ -87,12 +87,12 @@ class Registry:
 
 
 @contextmanager
-def run_registry(directory: Path) -> Iterator[Registry]:
+def run_registry(directory: Path, address: str = "127.0.0.1") -> Iterator[Registry]:
     (directory / "users").write_text(f"{USER}:{_BCRYPT}\n")
     settings = {
         "version": "0.1",
         "storage": {"filesystem": {"rootdirectory": str(directory / "data")}},
-        "http": {"addr": "127.0.0.1:0"},
+        "http": {"addr": f"{address}:0"},
         "auth": {"htpasswd": {"realm": "test", "path": str(directory / "users")}},
     }
     (directory / "config.yml").write_text(json.dumps(settings))
@@ -100,7 +100,7 @@ def run_registry(directory: Path) -> Iterator[Registry]:
     with (directory / "log").open("ab") as log, subprocess.Popen(words, stdout=log, stderr=log) as server:
         try:
             deadline_s = time.monotonic() + 30
-            while not (listening := re.search(r"listening on (127\.0\.0\.1:\d+)", (directory / "log").read_text())):
+            while not (listening := re.search(r"listening on ([\d.]+:\d+)", (directory / "log").read_text())):
                 assert server.poll() is None, (directory / "log").read_text()
                 assert time.monotonic() < deadline_s, "the registry does not listen"
                 time.sleep(0.05)
