@@ -18,8 +18,6 @@ const SLOW_IN_CROWD: usize = 4;
 const TRICKLE_PER_S: f64 = 2.0;
 const QUIET_PER_S: f64 = 3.0;
 const FEW_WAITING: usize = 48;
-/// When their first requests have ended, the pages of an outage look like slow pages that need more slots.
-const OUTAGE_PAUSE_S: f64 = 300.0;
 
 /// What all running requests mean for the next start.
 #[derive(Clone, Copy, Default, Debug)]
@@ -36,6 +34,7 @@ pub struct Load {
     /// The work of the heaviest quick flow.
     most_work_s: f64,
     outage: Option<Outage>,
+    has_lasting_outage: bool,
 }
 
 impl Scheduler {
@@ -59,19 +58,24 @@ impl Scheduler {
 
     pub(super) fn measure_load(&self, now_s: f64) -> Load {
         let may_try_more = self.has_canaries(now_s) && !self.congestion.has_delay() && !self.limit.is_paused(now_s);
-        let mut load = Load::default();
+        let mut load = Load {
+            outage: self.find_outage(now_s),
+            has_lasting_outage: self.has_lasting_outage(now_s),
+            ..Load::default()
+        };
         for (_, flow) in self.active_flows() {
             if self.is_slow(now_s, flow) {
                 load.slow += flow.running.len();
                 load.largest_slow = load.largest_slow.max(flow.running.len());
-                load.ending += if may_try_more { flow.count_ending(now_s) } else { 0 };
+                if may_try_more && !(load.has_lasting_outage && flow.has_slowed_down(now_s)) {
+                    load.ending += flow.count_ending(now_s);
+                }
             } else {
                 load.quick += flow.running.len();
                 load.uncovered += flow.count_uncovered(now_s);
                 load.most_work_s = load.most_work_s.max(flow.work_s());
             }
         }
-        load.outage = self.find_outage(now_s);
         load
     }
 
@@ -155,9 +159,6 @@ impl Scheduler {
     /// or rare.
     pub(super) fn grow_limit(&mut self, now_s: f64, elapsed_s: f64) {
         let load = self.measure_load(now_s);
-        if load.outage.is_some_and(|outage| outage.is_lasting(now_s)) {
-            self.limit.pause(now_s, OUTAGE_PAUSE_S);
-        }
         if load.slow + load.uncovered < self.limit.slots() {
             return;
         }
@@ -172,10 +173,10 @@ impl Scheduler {
         let is_trickle = waiting().map(|(_, flow)| flow.arrivals.per_s(now_s)).sum::<f64>() <= TRICKLE_PER_S;
         let is_unopposed = is_quiet || !self.has_canaries(now_s);
         let deserves_risk = |(key, flow): (&FlowKey, &Flow)| {
-            // A GET that does not end may be a long poll, but a write hangs.
-            let is_hanging_write = key.is_write() && flow.has_slowed_down(now_s);
+            // A GET that does not end may be a long poll, unless that happens on several paths.
+            let hangs = (key.is_write() || load.has_lasting_outage) && flow.has_slowed_down(now_s);
             let is_brief = flow.cost_s() < 0.8 * PATIENCE_S && !flow.is_quick();
-            (is_unopposed || is_brief || (is_trickle && flow.waited_s(now_s) > PATIENCE_S)) && !is_hanging_write
+            (is_unopposed || is_brief || (is_trickle && flow.waited_s(now_s) > PATIENCE_S)) && !hangs
         };
         if waiting().all(deserves_risk) {
             self.limit.probe(now_s, elapsed_s, is_quiet);

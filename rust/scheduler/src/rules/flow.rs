@@ -20,6 +20,7 @@ const SHORT_QUEUE_S: f64 = 0.3;
 const LEAST_CREDIT: f64 = 0.1;
 /// After this wait, a growing queue serves its newest request first.
 const STANDING_QUEUE_S: f64 = 0.5;
+const VERY_LONG_S: f64 = 10.0;
 
 pub type Credit = FadingSum<MOMENT_MS>;
 
@@ -147,6 +148,12 @@ impl Flow {
     /// Whether a page that used to be quick is slow now, or hangs, alone or with all others.
     pub fn has_slowed_down(&self, now_s: f64) -> bool {
         self.was_quick && (!self.is_quick() || self.hangs(now_s, f64::INFINITY))
+    }
+
+    /// Whether a page that used to be quick now takes very long.
+    pub fn has_collapsed(&self, now_s: f64) -> bool {
+        let stuck_s = self.stuck_since_s(now_s).map_or(0.0, |since_s| now_s - since_s);
+        self.was_quick && stuck_s.max(self.last_held_s) > VERY_LONG_S
     }
 
     /// Counts the running requests of a slow flow that should end within a moment.

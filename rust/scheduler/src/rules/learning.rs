@@ -26,7 +26,7 @@ impl Scheduler {
             self.throughput.add(now_s, usual.mean_s().unwrap_or_default());
         }
         let is_in_time = took_s <= usual.overdue_after_s();
-        if run.is_slow_alone || (is_in_time && !self.flows[&key].is_quick()) {
+        if is_in_time && !self.flows[&key].is_quick() {
             self.slow_answered_s = now_s;
         }
         if is_in_time {
@@ -133,7 +133,8 @@ impl Scheduler {
     fn is_load_to_blame(&self, now_s: f64, run: Run) -> bool {
         let took_s = now_s - run.started_s;
         let is_chance = self.limit.may_be_chance(run.load.slow) && !self.congestion.is_overloaded(now_s);
-        !(self.limit.is_usual(run.load.slow) || is_chance)
+        let is_unusual = !self.limit.is_usual(run.load.slow) && !is_chance;
+        is_unusual
             || self
                 .throughput
                 .has_been_high(run.earlier_work_s, took_s, self.waiting > 0)

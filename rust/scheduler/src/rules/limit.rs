@@ -139,13 +139,9 @@ impl Limit {
     /// A canary has waited this long inside the application.  If that has led to a cut, a pause follows.
     pub fn note_harm(&mut self, now_s: f64, delay_s: f64) {
         if now_s - self.cut_s <= delay_s + 1.0 {
-            self.pause(now_s, LONGEST_PAUSE_S.min(PAUSE_S * delay_s * delay_s));
+            let pause_s = LONGEST_PAUSE_S.min(PAUSE_S * delay_s * delay_s);
+            self.paused_until_s = self.paused_until_s.max(now_s + pause_s);
         }
-    }
-
-    /// Tries no more than the safe load for this long.
-    pub fn pause(&mut self, now_s: f64, pause_s: f64) {
-        self.paused_until_s = self.paused_until_s.max(now_s + pause_s);
     }
 
     pub fn forget_cuts(&mut self) {

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 const SLICE_S: f64 = 5.0;
 const WINDOW_S: f64 = 60.0;
+const LATELY_S: f64 = 15.0;
 /// For each slice.  A crawler's addresses must not fill the memory.
 const MOST_NAMES: usize = 500;
 
@@ -24,6 +25,7 @@ pub struct Report {
     pub refused: u64,
     pub abandoned: u64,
     pub hurt: u64,
+    pub lately_hurt: u64,
     pub queued_s: f64,
     pub answers_per_s: f64,
     pub page: Option<Heaviest>,
@@ -113,6 +115,7 @@ impl Tally {
         let running_s: f64 = recent.iter().map(|slice| slice.all.running_s).sum();
         let queued_s = recent.iter().fold(0.0, |sum_s, slice| sum_s + slice.queued_s);
         let answers: u64 = sum(|slice| slice.answers_while_queued);
+        let latest = recent.iter().filter(|slice| now_s - slice.began_s <= LATELY_S);
         Report {
             window_s: now_s.min(WINDOW_S),
             requests: sum(|slice| slice.all.requests),
@@ -120,6 +123,7 @@ impl Tally {
             refused: sum(|slice| slice.refused),
             abandoned: sum(|slice| slice.abandoned),
             hurt: sum(|slice| slice.all.hurt),
+            lately_hurt: latest.map(|slice| slice.all.hurt).sum(),
             queued_s,
             answers_per_s: if queued_s > 0.0 { answers as f64 / queued_s } else { 0.0 },
             page: find_heaviest(recent.iter().map(|slice| &slice.pages), running_s, ToString::to_string),

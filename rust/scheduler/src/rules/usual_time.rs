@@ -7,6 +7,8 @@ const FIRST_SAMPLES: u32 = 8;
 /// The estimate follows a change within about this time, so the beginning of an overload does not become the norm.
 const MEMORY_S: f64 = 60.0;
 const HIGHEST_GAIN: f64 = 0.125;
+/// After so many early answers in a row, the estimate begins anew.  It may stem from a stall that has ended.
+const MOST_EARLY: u32 = 16;
 
 /// How far an answer can be believed.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +27,8 @@ pub struct UsualTime {
     deviation_s: f64,
     samples: u32,
     sampled_s: f64,
+    /// How many of the latest answers have taken under half of the mean.
+    early: u32,
 }
 
 impl UsualTime {
@@ -52,6 +56,11 @@ impl UsualTime {
     }
 
     pub fn learn(&mut self, now_s: f64, took_s: f64, trust: Trust) {
+        let is_early = 2.0 * took_s < self.mean_s - LEAST_DELAY_S;
+        self.early = if is_early { self.early + 1 } else { 0 };
+        if self.early == MOST_EARLY {
+            *self = Self::default();
+        }
         let elapsed_s = now_s - std::mem::replace(&mut self.sampled_s, now_s);
         let shows_error = self.samples == 0 || 4.0 * took_s < self.mean_s - LEAST_DELAY_S;
         let gain = match trust {

@@ -191,6 +191,40 @@ fn a_failover_just_after_a_rise_does_not_keep_the_limit_down() {
 }
 
 #[test]
+fn a_failover_beside_a_page_without_a_database_does_not_keep_the_limit_down() {
+    let mut site = Site {
+        stall_s: 20.0..40.0,
+        lasts_s: 120.0,
+        ..small_shop(GUNICORN)
+    };
+    let rise = Traffic {
+        from_s: 70.0,
+        ..visitors("/search", 1.0, 16.0)
+    };
+    let robots = Traffic {
+        needs_database: false,
+        ..visitors("/robots.txt", 0.01, 1.0)
+    };
+    site.traffic.extend([visitors("/search", 1.0, 4.0), rise, robots]);
+    for seed in 1..=6 {
+        let searches = World::run(&site, seed, true).select(3..5, 100.0);
+        let late = searches.iter().filter(|visit| visit.took_s > 2.0).count();
+        assert!(20 * late < searches.len(), "seed {seed}: {late} of {}", searches.len());
+    }
+}
+
+#[test]
+fn several_pages_that_become_slow_together_get_their_slots() {
+    let mut case = outage(ASYNC, 3, 1.0);
+    case.site.lasts_s = 120.0;
+    for traffic in case.site.traffic.iter_mut().filter(|traffic| traffic.sleep_s > 1.0) {
+        traffic.sleep_s = 6.0;
+    }
+    let visits = World::run(&case.site, 1, true).select(0..9, 70.0);
+    assert!(visits.iter().all(|visit| visit.took_s < visit.needs_s + 2.0));
+}
+
+#[test]
 fn a_flood_that_stays_hurts_few() {
     let lasting = |(server, traffic)| {
         let site = Site {
@@ -467,6 +501,7 @@ fn the_report_names_the_cause_and_the_capacity() {
         report.hurt > report.requests / 2 && report.abandoned > report.requests / 3,
         "{report:?}"
     );
+    assert!((1..report.hurt / 2).contains(&report.lately_hurt), "{report:?}");
     assert!(
         (90.0..110.0).contains(&report.answers_per_s) && (20..60).contains(&report.limit),
         "{report:?}"

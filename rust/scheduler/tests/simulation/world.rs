@@ -68,6 +68,8 @@ pub struct Traffic {
     /// After this long the client leaves, and may ask again.
     pub patience_s: f64,
     pub retries: u32,
+    /// Whether it stands still in the site's stall.
+    pub needs_database: bool,
 }
 
 impl Traffic {
@@ -85,6 +87,7 @@ impl Traffic {
             until_s: f64::INFINITY,
             patience_s: f64::INFINITY,
             retries: 0,
+            needs_database: true,
         }
     }
 }
@@ -93,7 +96,7 @@ impl Traffic {
 pub struct Site {
     pub server: Server,
     pub traffic: Vec<Traffic>,
-    /// Nothing moves meanwhile, as in a failover.
+    /// The database does not answer meanwhile, as in a failover.
     pub stall_s: Range<f64>,
     /// From this time on, each request sleeps this much longer.
     pub slowdown_s: (f64, f64),
@@ -303,13 +306,14 @@ impl<'a> World<'a> {
             let free = (self.site.server.threads - process.running.len()).min(process.backlog.len());
             process.running.extend(process.backlog.drain(..free));
         }
-        if self.site.stall_s.contains(&self.now_s) {
-            return;
-        }
+        let is_stalled = self.site.stall_s.contains(&self.now_s);
+        let can_move =
+            |id: &Id| !is_stalled || !self.site.traffic[self.visits[self.jobs[id].visit].traffic].needs_database;
         let running: Vec<Id> = self
             .processes
             .iter()
             .flat_map(|process| process.running.clone())
+            .filter(can_move)
             .collect();
         let computing = running.iter().filter(|id| self.jobs[id].cpu_s > 0.0).count();
         let is_blocking = |id: &Id| self.jobs[id].sleep_s <= 0.0 && self.jobs[id].block_s > 0.0;
