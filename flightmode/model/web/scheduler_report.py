@@ -36,6 +36,8 @@ class SchedulerReport:
     """Those whose client has left after a delay of over 1 s."""
     hurt: int = 0
     """Those that were late, refused or abandoned.  Each counts once."""
+    lately_hurt: int = 0
+    """Those of them that were hurt in the last 15 s."""
     queued_s: float = 0.0
     """For how long requests had to wait."""
     answers_per_s: float = 0.0

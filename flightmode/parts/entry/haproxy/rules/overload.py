@@ -64,7 +64,7 @@ def judge_overload(report: SchedulerReport) -> Overload | None:
     for cause, heavy in suspects:
         others = _count_others(report, heavy)
         if _is_flood(cause, heavy, others) and not _suffers(report, others):
-            return Overload(cause, is_absorbed=True)
+            return Overload(cause, is_absorbed=True) if has_long_queue(report) else None
     is_suspect_hurt = any(_is_mostly_hurt(heavy) for _, heavy in suspects)
     if (is_suspect_hurt and _is_going_on(report)) or any(_suffers(report, group) for group in _list_groups(report)):
         causes = (cause for cause, heavy in suspects if cause is Cause.CLIENT or not _is_main_page(report, heavy))
@@ -107,7 +107,7 @@ def _is_mostly_hurt(heavy: HeavyTraffic) -> bool:
 
 def _is_going_on(report: SchedulerReport) -> bool:
     """Whether this is more than the trace of a stall that has ended."""
-    return report.waiting > 0 or report.strained_s >= _LASTING_S
+    return report.waiting > 0 or (report.strained_s >= _LASTING_S and report.lately_hurt > 0)
 
 
 def _suffers(report: SchedulerReport, group: _Group) -> bool:

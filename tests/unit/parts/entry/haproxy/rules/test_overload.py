@@ -19,7 +19,7 @@ from tests.unit.health.sites import SHOP
 CALM = SchedulerReport(
     limit=24, requests=5000, page=HeavyTraffic("GET /shop/*", 2000, 45), client=HeavyTraffic("192.0.2.1", 50, 2)
 )
-BUSY = replace(CALM, waiting=130, queued_s=41.5, answers_per_s=81.2)
+BUSY = replace(CALM, waiting=130, lately_hurt=5, queued_s=41.5, answers_per_s=81.2)
 CROWD = replace(BUSY, late=1200, refused=300, abandoned=900, hurt=2000)
 SCRIPT = HeavyTraffic("203.0.113.9", 4000, 91, hurt=3000, is_usual=False)
 ARCHIVE = HeavyTraffic("GET /archive/*", 4000, 93, hurt=3000, is_usual=False)
@@ -45,7 +45,9 @@ CASES: dict[str, tuple[SchedulerReport, Overload | None]] = {
         replace(BUSY, hurt=60, page=HeavyTraffic("POST /ask", 200, 95, hurt=60), strained_s=0.0),
         None,
     ),
-    "late requests without a queue": (replace(CALM, late=2000, hurt=2000, strained_s=90.0), harm(Cause.GROWTH)),
+    "late requests without a queue": (replace(CALM, hurt=2000, lately_hurt=500, strained_s=90.0), harm(Cause.GROWTH)),
+    "two stalls that have ended": (replace(CROWD, waiting=0, lately_hurt=0, strained_s=100.0), None),
+    "a script that is late without a queue": (replace(FLOOD, client=SCRIPT, queued_s=0.0, strained_s=100.0), None),
     "a crowd": (CROWD, harm(Cause.GROWTH)),
     "a small crowd that stays": (replace(BUSY, hurt=800, strained_s=90.0), harm(Cause.GROWTH)),
     "a crowd, of which the busiest page waits": (
