@@ -59,7 +59,7 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
         # Only in an image may the name be absolute.
         folder = Path(os.path.realpath(f"{image_root}{name}" if name.startswith("/") else project / name))
         is_inside = folder.is_relative_to(release) and not project.is_relative_to(folder)
-        if not (is_inside and folder.is_dir()):
+        if not (is_inside and is_free_of_links(folder) and folder.is_dir()):
             missing.append(prefix)
             continue
         for url, path in walk_folder(folder, (folder,), prefix):
@@ -79,10 +79,23 @@ def walk_folder(top: Path, trail: tuple[Path, ...], url: str) -> Iterator[tuple[
         real = Path(os.path.realpath(child)) if child.is_symlink() else child
         if not real.is_relative_to(top) or any(part[0] == "." for part in real.relative_to(top).parts):
             yield url + child.name, None
+        elif child.is_symlink() and not is_free_of_links(real):
+            continue
         elif real.is_file():
             yield url + child.name, real
         elif real.is_dir() and real not in trail:
             yield from walk_folder(top, (*trail, real), f"{url}{child.name}/")
+
+
+def is_free_of_links(path: Path) -> bool:
+    """Whether the path exists, and no part of it is a link.
+
+    A result of `realpath` may have one.  Before Python 3.13, it stops at a loop, and turns `loop/../link` into `link`.
+    """
+    try:
+        return os.path.realpath(path, strict=True) == str(path)
+    except OSError:
+        return False
 
 
 def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:

@@ -1,5 +1,7 @@
 """Tests which static files the machines serve, with the real program in a real shell."""
 
+import json
+import subprocess
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -23,7 +25,7 @@ from flightmode.parts.app.release.static.catalog import (
 )
 from flightmode.parts.app.release.static.distribute import StaticFiles
 from flightmode.parts.app.release.static.static_store import collect_release, publish_files
-from flightmode.parts.app.release.static.steps import publish_static_files
+from flightmode.parts.app.release.static.steps import call_static_store, publish_static_files
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, Site
 from tests.unit.parts.app.machines.scratch import Scratch
 
@@ -174,6 +176,20 @@ def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path)
     assert sorted(collected["files"]) == ["/s/b.css", "/s/css/a.css"]
     assert collected["outside"] == ["/s/code", "/s/env", "/s/up"]
     assert collected["missing"] == ["/all/", "/away/", "/no/"]
+
+
+@pytest.mark.parametrize("folder", ["files", "files/folder"])
+def test_a_loop_hides_no_link_from_the_machines_python(tmp_path: Path, folder: str) -> None:
+    files = tmp_path / "releases/a/files"
+    files.mkdir(parents=True)
+    write_files(tmp_path, {"home/secret": "secret"})
+    links = {"loop": "loop", "out": f"{tmp_path}/home", "file": "loop/../out/secret", "folder": "loop/../out"}
+    for name, target in links.items():
+        (files / name).symlink_to(target)
+    releases = {"needed": [], "built": ["a"], "target": "a"}
+    request = json.dumps({**releases, "folders": {"/s/": folder}, "setting": "", "project_link": PROJECT_LINK})
+    output = subprocess.check_output(["sh", "-c", call_static_store(str(tmp_path), "collect", request)])
+    assert json.loads(output)["objects"] == []
 
 
 def test_failed_deploys_never_push_out_the_previous_release() -> None:
