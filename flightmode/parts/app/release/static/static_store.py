@@ -12,6 +12,7 @@ The tree holds only plain files, so no link of the user's project reaches nginx.
 import base64
 import hashlib
 import io
+import itertools
 import json
 import os
 import re
@@ -25,6 +26,8 @@ from pathlib import Path
 from typing import IO, Any
 
 CATALOG = "catalog"
+MOST_NAMES = 500_000
+"""For each folder.  A few links to directories can make any number of URLs."""
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 
@@ -62,7 +65,7 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
         if not (is_inside and is_free_of_links(folder) and folder.is_dir()):
             missing.append(prefix)
             continue
-        for url, path in walk_folder(folder, (folder,), prefix):
+        for url, path in walk_folder(folder, (folder,), prefix, itertools.count(1)):
             if path is None:
                 outside.append(url)
             else:
@@ -71,9 +74,13 @@ def collect_release(store: Path, release: Path, project_link: str, folders: dict
     return {"files": dict(zip(paths, digests, strict=True)), "missing": missing, "outside": outside}
 
 
-def walk_folder(top: Path, trail: tuple[Path, ...], url: str) -> Iterator[tuple[str, Path | None]]:
+def walk_folder(
+    top: Path, trail: tuple[Path, ...], url: str, count: Iterator[int]
+) -> Iterator[tuple[str, Path | None]]:
     """Yield each file's URL and real path.  A link out of `top`, or to a dot file, has no path."""
     for child in sorted(trail[-1].iterdir()):
+        if next(count) > MOST_NAMES:
+            sys.exit(f"{top} has over {MOST_NAMES} static files and folders, if its links are followed")
         if child.name.startswith("."):
             continue
         real = Path(os.path.realpath(child)) if child.is_symlink() else child
@@ -84,7 +91,7 @@ def walk_folder(top: Path, trail: tuple[Path, ...], url: str) -> Iterator[tuple[
         elif real.is_file():
             yield url + child.name, real
         elif real.is_dir() and real not in trail:
-            yield from walk_folder(top, (*trail, real), f"{url}{child.name}/")
+            yield from walk_folder(top, (*trail, real), f"{url}{child.name}/", count)
 
 
 def is_free_of_links(path: Path) -> bool:
@@ -101,6 +108,8 @@ def is_free_of_links(path: Path) -> bool:
 def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:
     """Store each content, and return the digests.  An object gets its name after it is synced."""
     digests = []
+    # PostgreSQL may use the same disk.
+    room_bytes = shutil.disk_usage(store).free // 2
     with tempfile.TemporaryDirectory(dir=store, prefix="incoming.") as room:
         for source in sources:
             with source:
@@ -109,6 +118,9 @@ def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:
                     hashed.update(block)
                 digests.append(digest := hashed.hexdigest())
                 if not (store / "objects" / digest).exists():
+                    room_bytes -= source.tell()
+                    if room_bytes < 0:
+                        sys.exit("the static files would take more than half of the disk's free space")
                     source.seek(0)
                     with Path(room, digest).open("wb") as draft:
                         shutil.copyfileobj(source, draft)
@@ -135,9 +147,6 @@ def pack_objects(store: Path, digests: Iterable[str]) -> bytes:
 def unpack_objects(store: Path, packed: bytes) -> None:
     """Store the objects of an archive, each under the digest of what has arrived."""
     with tarfile.open(fileobj=io.BytesIO(packed), mode="r:gz") as archive:
-        # PostgreSQL may use the same disk.
-        if 2 * sum(member.size for member in archive) > shutil.disk_usage(store).free:
-            sys.exit("the static files would take more than half of the disk's free space")
         add_objects(store, filter(None, map(archive.extractfile, archive)))
 
 

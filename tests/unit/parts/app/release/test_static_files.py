@@ -4,6 +4,7 @@ import json
 import subprocess
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -190,6 +191,24 @@ def test_a_loop_hides_no_link_from_the_machines_python(tmp_path: Path, folder: s
     request = json.dumps({**releases, "folders": {"/s/": folder}, "setting": "", "project_link": PROJECT_LINK})
     output = subprocess.check_output(["sh", "-c", call_static_store(str(tmp_path), "collect", request)])
     assert json.loads(output)["objects"] == []
+
+
+def test_links_that_multiply_the_urls_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(static_store, "MOST_NAMES", 100)
+    for depth in range(8):
+        folder = tmp_path / f"release/files/{depth}"
+        folder.mkdir(parents=True)
+        for name in "ab":
+            (folder / name).symlink_to(f"../{depth + 1}")
+    with pytest.raises(SystemExit, match="has over 100 static files"):
+        collect_release(tmp_path, tmp_path / "release", PROJECT_LINK, {"/s/": "files"})
+
+
+def test_a_release_leaves_half_of_the_free_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=10))
+    write_files(tmp_path, {"release/files/a": "four", "release/files/b": "more"})
+    with pytest.raises(SystemExit, match="more than half"):
+        collect_release(tmp_path, tmp_path / "release", PROJECT_LINK, {"/s/": "files"})
 
 
 def test_failed_deploys_never_push_out_the_previous_release() -> None:
