@@ -9,6 +9,8 @@
 
 record_exit() {
     cd "$RUNTIME_DIRECTORY" || return
+    ## A container may have left links here, which would lead out of it.
+    /usr/bin/find . -maxdepth 1 -type l -delete
     if [ -e intended ]; then
         /bin/rm -f intended @exits@ @running@
         return
