@@ -270,7 +270,8 @@ def nothing_needs_the_registry_again(lab: ImageLab) -> None:
     assert shown.strip() == "RestrictNamespaces=yes"
     lab.me.hosts.ssh("web", f"! systemctl is-active {LAYERS_TIMER}")
     # As after a crash in the middle of that switch.
-    lab.me.hosts.ssh("web", f"set -e\n{prepare_for_image(PRODUCTION)}\nsystemctl restart {PRODUCTION.web_unit}")
+    prepare = prepare_for_image(PRODUCTION, "gone")
+    lab.me.hosts.ssh("web", f"set -e\n{prepare}\nsystemctl restart {PRODUCTION.web_unit}")
     lab.me.hosts.ssh("web", f"test ! -e {list_drop_ins(PRODUCTION)[0]}")
     until_blocking(lab.list_served, "the source release serves again", PATIENCE_S, equals={"source"})
 

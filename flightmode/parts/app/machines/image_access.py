@@ -5,6 +5,7 @@ use them, and a firewall rule.  A machine has the drop-in and the rule only whil
 """
 
 import inspect
+import posixpath
 from typing import Final
 
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
@@ -22,6 +23,7 @@ FIREWALL_RULES: Final = f"{PRODUCTION.directory}/firewall.nft"
 WEB_PORT_FILE: Final = f"{PRODUCTION.directory}/web-port.nft"
 """Defines `$web_port`.  `provision` writes it, because it may change the port between two deploys."""
 IMAGE_RULES: Final = f"{PRODUCTION.directory}/image.nft"
+BIND_DROP_IN: Final = f"{UNITS}/{PRODUCTION.slice}.d/image.conf"
 
 
 def render_image_programs(at: AppInstance) -> dict[str, str]:
@@ -89,7 +91,20 @@ def list_drop_ins(at: AppInstance) -> list[str]:
     return [f"{UNITS}/{unit}.d/image.conf" for unit in units]
 
 
-def prepare_for_image(at: AppInstance) -> str:
+def _allow_ports_in_own_network(release: str) -> str:
+    """Return the command that lifts the slice's `SocketBindDeny=`, if the release has `app.image.port`.
+
+    That setting also covers the web server's own network, where port 80 and the relay's 6432 harm nobody.  The
+    machine's ports keep the firewall and the guard.
+    """
+    allow = render_durable_write("printf '[Slice]\\nSocketBindAllow=any\\n'", BIND_DROP_IN)
+    return sh(t"""if grep -qE '"port": ?[0-9]' {PRODUCTION.images_dir}/{release}; then
+mkdir -p {posixpath.dirname(BIND_DROP_IN)}
+{allow:raw}
+else rm -f {BIND_DROP_IN}; fi""")
+
+
+def prepare_for_image(at: AppInstance, release: str) -> str:
     """Return the commands that let the units enter an image, and that close its TCP ports to other machines.
 
     Most images listen on all addresses, because a container has a network of its own.  The rule drops the SYN-ACK
@@ -105,6 +120,8 @@ def prepare_for_image(at: AppInstance) -> str:
         network = list_network_properties(at) if path.startswith(f"{UNITS}/{at.web_unit}.d/") else []
         content = sh(t"printf '%s\\n' {[*drop_in, *network]}")
         lines += [f'mkdir -p "$(dirname {path})"', render_durable_write(content, path)]
+    if at == PRODUCTION:
+        lines.append(_allow_ports_in_own_network(release))
     lines += [render_flush_directories(UNITS), "systemctl daemon-reload"]
     if at == PRODUCTION:
         rule = f'insert rule {FIREWALL_TABLE} application oifname != "lo" tcp sport != $web_port'
@@ -119,7 +136,7 @@ def prepare_for_source(at: AppInstance) -> str:
     The first drop-in shows that it has.  It is removed last, so that an interrupted run can be repeated.
     """
     first, *others = list_drop_ins(at)
-    open_ports = f"rm -f {IMAGE_RULES}; nft -f {FIREWALL_RULES}; " if at == PRODUCTION else ""
+    open_ports = f"rm -f {IMAGE_RULES} {BIND_DROP_IN}; nft -f {FIREWALL_RULES}; " if at == PRODUCTION else ""
     remove_drop_ins = f"rm -f {' '.join(others)} {first}; systemctl daemon-reload"
     stop_scans = f"systemctl stop --no-block {LAYERS_TIMER} 2>/dev/null || :; " if at == PRODUCTION else ""
     return f"if [ -e {first} ]; then {open_ports}{stop_scans}{remove_drop_ins}; fi"
@@ -158,7 +175,8 @@ ExecStart=/bin/sh -c {quote_argument(render_repair_command(at))}"""
 
 def render_removal(at: AppInstance) -> str:
     """Return the commands that remove all this and the images, when the application or the staging site has stopped."""
-    return f"""rm -f {" ".join(list_drop_ins(at))} {UNITS}/{_name_repair_unit(at)}
+    drop_ins = [*list_drop_ins(at), *([BIND_DROP_IN] if at == PRODUCTION else [])]
+    return f"""rm -f {" ".join(drop_ins)} {UNITS}/{_name_repair_unit(at)}
 [ ! -e {UNITS}/{at.containers_unit} ] || systemctl stop {at.containers_unit}
 for each in userns layers layers-spare hidden/proc; do
     ! mountpoint -q {at.containers_dir}/$each || umount --lazy {at.containers_dir}/$each

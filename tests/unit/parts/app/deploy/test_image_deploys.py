@@ -11,10 +11,16 @@ from flightmode.config.app import Application, Image
 from flightmode.errors import ChunksMissing, ConfigInvalid, ReleaseMisconfigured
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.app_report import LocalFiles
+from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, steps
-from flightmode.parts.app.machines.image_access import list_drop_ins, prepare_for_image, render_repair_command
+from flightmode.parts.app.machines.image_access import (
+    BIND_DROP_IN,
+    list_drop_ins,
+    prepare_for_image,
+    render_repair_command,
+)
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.check_release import describe_setup
@@ -24,6 +30,7 @@ from flightmode.parts.app.release.image import pack
 from flightmode.parts.app.release.image import steps as image_scripts
 from flightmode.parts.app.release.image.builder import advise_on_port
 from flightmode.remote.port import RemoteCommandResult
+from flightmode.store import codec
 from tests.unit.parts.app.deploy.conducted_cluster import Runner
 from tests.unit.parts.app.deploy.image_cluster import ImageCluster, make_image, make_image_cluster, store_image
 from tests.unit.parts.app.deploy.two_machines import OK, WITH_ENTRY, Killed
@@ -196,6 +203,25 @@ def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypa
         assert {file.exists() for file in files} == {release == "image"}
 
 
+def test_only_an_image_with_a_port_of_its_own_may_bind_any_port(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("flightmode.parts.app.deploy.steps.check_health", lambda *_, **__: ":")
+    machine = Scratch(tmp_path)
+    for program in ("systemctl", "nft"):
+        machine.program(f"bin/{program}", "#!/bin/sh")
+    for release, port in (("plain", None), ("fixed", 80)):
+        store_image(machine, release, b"base")
+        image = ImageRelease("registry", "amd64", (), env=('NOTE="port": 1',), port=port)
+        (machine.root / "images" / release).write_bytes(codec.dump(image))
+    drop_in = Path(machine.moved(BIND_DROP_IN))
+    for release in ("fixed", "plain", "fixed", "source"):
+        (machine.root / "releases" / release).mkdir(exist_ok=True)
+        ran = machine.sh("set -e\n" + switch_release(CONFIG, release))
+        assert ran.status == 0, ran.err
+        assert drop_in.exists() == (release == "fixed")
+
+
 @pytest.mark.parametrize(
     ("current", "is_switching", "stays"), [("source", False, False), ("source", True, True), ("image", False, True)]
 )
@@ -207,7 +233,8 @@ def test_a_start_after_an_interrupted_switch_takes_the_sandbox_of_images_from_a_
     for program in ("systemctl", "nft"):
         machine.program(f"bin/{program}", "#!/bin/sh")
     link = f"ln -sfn {PRODUCTION.releases_dir}/{current} {PRODUCTION.current_link}"
-    assert machine.sh(f"set -e; {link}; mkdir -p {PRODUCTION.deploy_dir}\n{prepare_for_image(PRODUCTION)}").status == 0
+    prepare = prepare_for_image(PRODUCTION, "image")
+    assert machine.sh(f"set -e; {link}; mkdir -p {PRODUCTION.deploy_dir}\n{prepare}").status == 0
     lock = f"exec 8>{PRODUCTION.deploy_dir}/step; flock 8\n" if is_switching else ""
     assert machine.sh(lock + render_repair_command(PRODUCTION)).status == 0
     assert {Path(machine.moved(path)).exists() for path in list_drop_ins(PRODUCTION)} == {stays}
