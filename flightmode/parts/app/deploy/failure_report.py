@@ -1,5 +1,6 @@
 """Words the error of a failed rollout: the cause, the step's output, what each machine is left with, and the remedy."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -117,7 +118,8 @@ class FailureReport:
                 "A start script runs Alembic, which does not know the revision that a newer release has given the "
                 "database. Deploy that release again. To be able to go back, move the migration to app.migrate."
             ]
-        if self.failure.problem.text.startswith(TIMED_OUT):
+        first_line = self.failure.problem.text.partition("\n")[0]
+        if first_line.startswith(TIMED_OUT) and not re.search(r" answers (?!502)", first_line):
             return [
                 f"If a start script was migrating, that was cut off after {self.machines.config.app.start_s:g} s. "
                 "Raise start_s in [app], or put the command into app.migrate, which has no time limit."

@@ -81,7 +81,7 @@ def switch_release(config: Config, release: str, *, keeps_paused: bool = False, 
     """Make the release the current one, restart the units, and check them."""
     at = config.app.instance
     check_web_server = check_health(
-        config, within_s=config.app.start_s, is_steady=False, units=[at.web_unit], since="$since"
+        config, within_s=config.app.start_s, is_steady=False, units=[at.web_unit], since="$since", takes_any_answer=True
     )
     return render_program(
         __file__,

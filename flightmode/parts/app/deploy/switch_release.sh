@@ -8,7 +8,7 @@ if [ -f @at.images_dir@/@release@ ]; then
 @prepare_for_image:raw@
 starts_alone=@is_first_start:raw@
 fi
-## The start script may migrate.  Workers and jobs would run it too, so they wait until the web server is healthy.
+## The start script may migrate.  Workers and jobs would run it too, so they wait until the web server answers.
 ## After a failure they wait on, for the switch that goes back.
 ! $starts_alone || : > @at.first_start_marker@
 @replace_current_link:raw@

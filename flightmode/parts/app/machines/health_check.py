@@ -70,6 +70,8 @@ class AppHealthCheck:
     static_tree: str = ""
     """The folder from which the entry serves the URLs that begin with one of `static_prefixes`."""
     static_prefixes: list[str] = field(default_factory=list)
+    takes_any_answer: bool = False
+    """Whether the web server must only have started.  Its page may report the workers, which wait for that."""
 
 
 @dataclass(frozen=True)
@@ -196,6 +198,9 @@ def _probe_health_page(check: AppHealthCheck) -> str:
         except (OSError, ValueError, http.client.HTTPException) as failure:
             return f"{request} fails: {getattr(failure, 'strerror', None) or failure}"
         status = answer.status
+        # A 502 comes from the image's own nginx, whose application has not started yet.
+        if check.takes_any_answer and status != 502:
+            return ""
         if check.status is not None:
             return "" if status == check.status else f"{request} answers {status}, not {check.status}"
         if status == 400:

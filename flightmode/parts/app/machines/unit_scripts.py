@@ -47,6 +47,7 @@ def check_health(
     units: Sequence[str] | None = None,
     since: str = "$(($(date +%s) - 60))",
     checks_assets: bool = False,
+    takes_any_answer: bool = False,
 ) -> str:
     """Run `health_check.py`, which exits with `UNHEALTHY` unless the application is healthy within `within_s`.
 
@@ -68,5 +69,6 @@ def check_health(
         checks_assets=checks_assets and site is not None,
         static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
         static_prefixes=list(config.app.static),
+        takes_any_answer=takes_any_answer,
     )
     return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(check))]} {since:raw}")

@@ -143,6 +143,13 @@ async def test_a_start_that_a_migration_has_failed_names_the_remedy(starts: Star
     assert "fra" not in starts.events[-1]
 
 
+async def test_a_server_that_answers_with_an_error_was_not_migrating(starts: Starts) -> None:
+    starts.failed_start = "after 60 s, GET / at 127.0.0.1:8000 (Host: a) answers 500"
+    error = (await starts.deploy("a")).error
+    assert error is not None
+    assert "start_s" not in error.message
+
+
 @pytest.mark.parametrize("is_healthy", [True, False])
 def test_workers_and_jobs_wait_for_the_first_start_of_the_web_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_healthy: bool

@@ -56,6 +56,21 @@ def test_the_answer_must_come_from_the_unit(check: AppHealthCheck, monkeypatch: 
     assert "another program than web listens" in wait_until_healthy(check)[0]
 
 
+@pytest.mark.parametrize(("status", "has_started"), [(200, True), (500, True), (503, True), (502, False)])
+def test_a_health_page_that_needs_the_workers_does_not_keep_them_from_a_first_start(
+    check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch, status: int, has_started: bool
+) -> None:
+    monkeypatch.setattr(health_check, "_read_unit_state", lambda _: RUNS | {"MainPID": str(os.getpid())})
+    monkeypatch.setattr(Shop, "do_GET", lambda request: request.send_error(status))
+    script = switch_release(parse_config(WITH_ENTRY), "a", is_first_start=True)
+    alone, last = (
+        replace(AppHealthCheck(**json.loads(sent)), port=check.port, within_s=0, steady_s=0)
+        for sent in re.findall(r"""'(\{"port".*?\})'""", script)
+    )
+    assert (wait_until_healthy(alone) == ("", "")) == has_started
+    assert (wait_until_healthy(last) == ("", "")) == (status == 200)
+
+
 def test_a_worker_that_keeps_exiting_fails_it(check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
     crashes = count()
     web = RUNS | {"MainPID": str(os.getpid())}
