@@ -18,10 +18,12 @@ MOST_ENTRIES = 20_000
 _MOST_IN_A_DIRECTORY = 2_000
 _SQLITE = b"SQLite format 3\0"
 NO_DATA_BELOW = re.compile(
-    r"(.*[._-])?caches?([._-].*)?|\.?te?mp|logs?|run|sessions?|node_modules|nltk_data|\.pki", re.I
+    r"(.*[._-])?caches?([._-].*)?|\.?te?mp|logs?|run|(flask_)?sessions?|node_modules|nltk_data|\.pki", re.I
 )
 NO_DATA = re.compile(
-    r".*\.(pid|lock|sock|log(\.[\d-]+)?(\.gz)?|te?mp|pyc|djcache|cache)|.*-(wal|shm|journal)"
+    r".*\.(pid|lock|sock|te?mp|pyc|djcache|cache)|.*-(wal|shm|journal)"
+    r"|(.*\.(log|out|err)|(access|error)_log|logs?\.txt)([.-][\d_-]+)?(\.(gz|zip|bz2|xz))?"
+    r"|(counter|histogram|summary|gauge_[a-z]+)_\d+\.db"
     r"|.*celerybeat.*|(.*beat[._-]?)?schedule(\.(db|dat|dir|bak))?|cache\.(db|sqlite3?)",
     re.I,
 )

@@ -32,7 +32,7 @@ _DEEPEST = 32
 _NAMED_DEPTH = 4
 """Deeper directories may have a customer's name."""
 _SQLITE = b"SQLite format 3\0"
-_NO_DATA_PATHS = ("/etc", "/var/lib/nginx")
+_NO_DATA_PATHS = ("/etc", "/var/lib/nginx", "/var/lib/logrotate")
 _LAYER_NAME = re.compile(r"(\d+)\.(\d+)\..*")
 _UNIT = re.compile(r"/(flightmode-[^/\n]+\.(?:service|scope))(?:/|$)", re.M)
 _LASTING_UNIT = re.compile(r"flightmode-(app|worker-.+)\.service")
@@ -150,7 +150,7 @@ def _is_locked(directory: Path) -> bool:
 def count_data(layer: ContainerLayer, settings: ScanSettings, most_entries: int = MOST_ENTRIES) -> dict[str, Any]:
     """Return the fields of `LocalFiles`, for the files that look like data and were written after the start."""
     disposable = {*map(PurePosixPath, (*settings.disposable, *_NO_DATA_PATHS))}
-    no_data = re.compile(rf"{settings.no_data}|nohup\.out", re.I)
+    no_data = re.compile(settings.no_data, re.I)
     no_data_below = re.compile(f"{settings.no_data_below}|__pycache__|staticfiles", re.I)
 
     def skips(path: PurePosixPath) -> bool:
