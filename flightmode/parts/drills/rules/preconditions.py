@@ -8,7 +8,7 @@ from typing import Final
 
 from flightmode.health import entry_finding_codes, finding_codes
 from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
-from flightmode.health.worker_finding_codes import FilesOnOneMachine
+from flightmode.health.worker_finding_codes import FilesInLayer, FilesOnOneMachine
 from flightmode.model.cluster.cluster_state import ClusterState, CommitMode
 from flightmode.model.drills.drill import NEW_LEADER, WITH_FAULT, DrillKind, DrillRefusal, DrillsRecord
 from flightmode.model.postgres.major_upgrade import ENDED
@@ -26,6 +26,7 @@ _LASTING: Final = (
     finding_codes.IndexesOutdated.code,
     finding_codes.ProxySharesUser.code,
     finding_codes.WitnessLacksWal.code,
+    FilesInLayer.code,
     FilesOnOneMachine.code,
     *_NO_SPARE_ENTRY,
 )

@@ -8,6 +8,7 @@ import pytest
 from flightmode.health.entry_finding_codes import DnsUnmanaged
 from flightmode.health.external_service_checks import ServiceOutOfReach, ServiceUnproved
 from flightmode.health.finding_codes import DiskFills
+from flightmode.health.worker_finding_codes import FilesInLayer
 from flightmode.model.backups.backup_archive import RehearsalReport
 from flightmode.model.cluster.cluster_state import ClusterPause, CommitMode, Handover
 from flightmode.model.drills.drill import ALL, DrillKind, DrillResultRecord, DrillsRecord, DrillVerdict
@@ -26,6 +27,11 @@ UNSOUND = replace(BACKUPS, rehearsal=RehearsalReport("fra", 0, 0, 0, problem="to
 
 def why(kind: DrillKind = DrillKind.PRIMARY, *recent: DrillResultRecord, **changes: Any) -> list[str]:
     return [each.what for each in list_refusals(kind, replace(WELL, **changes), DrillsRecord(recent=recent))]
+
+
+def test_files_in_a_container_stop_no_drill_because_none_restarts_it() -> None:
+    findings = (FilesInLayer.build_finding("3 files", "ams"),)
+    assert not any(why(kind, findings=findings) for kind in ALL)
 
 
 def test_a_healthy_cluster_allows_every_drill_on_its_own_target() -> None:
