@@ -152,6 +152,8 @@ def test_an_init_is_no_part_of_an_images_start(
         ('case $1 in web) exec gunicorn shop.wsgi ;; esac\nexec "$@"', False),
         ('if [ -n "$BY_HAND" ]; then\n  exec "$@"\nfi\nexec gunicorn shop.wsgi', False),
         ('celery worker &\nexec "$@"', False),
+        ('(celery worker &)\nexec "$@"', False),
+        ('celery -A shop worker -D\nexec "$@"', False),
         ('# exec "$@"\nserve', False),
     ],
 )

@@ -13,7 +13,7 @@ from .start_files import read_script
 _ALL_ARGUMENTS = re.compile(r'"?\$\{?[@*]\}?"?')
 _READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
 _BRANCHES = re.compile(r"\$\{?[#1]")
-_DETACHES = re.compile(r"(?<!&)&\s|--(detach|daemon)|\b(multi|service \S+) start\b|\bsupervisord\b")
+_DETACHES = re.compile(r"(?<!&)&[\s)]|--(detach|daemon)|\bcelery .* -D\b|\b(multi|service \S+) start\b|\bsupervisord\b")
 _FUNCTION = re.compile(r"(?ms)^(function +[\w-]+ *(\(\))?|[\w-]+ *\(\))\s*\{ *\n.*?^\}")
 """In a function, `$1` is no argument of the script."""
 _LAUNCHER = re.compile(
