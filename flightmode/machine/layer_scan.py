@@ -120,12 +120,17 @@ def _list_trees(layer: Path) -> Iterator[tuple[Path, PurePosixPath]]:
     """Yield the directories that the container writes, each with its path inside.  Only podman writes above them."""
     for changes in layer.glob("overlay/*/diff"):
         yield changes, PurePosixPath("/")
+    for mount in _read_spec(layer).get("mounts", ()):
+        if (source := Path(mount.get("source", ""))).parent.parent == layer / "volumes":
+            yield source, PurePosixPath("/", mount["destination"])
+
+
+def _read_spec(layer: Path) -> dict[str, Any]:
+    """Return the container's OCI configuration, or nothing if podman is still writing it."""
     for spec in layer.glob("overlay-containers/*/userdata/config.json"):
-        # Podman may still be writing it.
         with suppress(OSError, ValueError):
-            for mount in json.loads(spec.read_bytes())["mounts"]:
-                if (source := Path(mount.get("source", ""))).parent.parent == layer / "volumes":
-                    yield source, PurePosixPath("/", mount["destination"])
+            return dict(json.loads(spec.read_bytes()))
+    return {}
 
 
 def list_layers(area: Path, start_s: float) -> Iterator[ContainerLayer]:
@@ -172,7 +177,7 @@ def count_data(layer: ContainerLayer, settings: ScanSettings, most_entries: int 
         elif "/." in str(path):
             continue
         sizes[path] += status.st_size
-    example = min(databases) if databases else _find_main_path(Counter(path.parent for path in sizes), _NAMED_DEPTH)
+    example = min(databases) if databases else _name_data(layer, list(sizes))
     return {
         "count": len(sizes),
         "size_bytes": sizes.total(),
@@ -180,6 +185,17 @@ def count_data(layer: ContainerLayer, settings: ScanSettings, most_entries: int 
         "has_sqlite": bool(databases),
         "is_partial": walk.is_partial,
     }
+
+
+def _name_data(layer: ContainerLayer, files: list[PurePosixPath]) -> PurePosixPath:
+    """Return the directory with the most files.  But a user who calls WORKDIR disposable would hide all later files."""
+    main_path = _find_main_path(Counter(path.parent for path in files), _NAMED_DEPTH)
+    workdir = PurePosixPath(_read_spec(layer.directory).get("process", {}).get("cwd", "/"))
+    if not workdir.is_relative_to(main_path):
+        return main_path
+    depth = len(main_path.parts) + 1
+    below = Counter(PurePosixPath(*path.parts[:depth]) for path in sorted(files) if path.is_relative_to(main_path))
+    return max(below, key=below.__getitem__, default=main_path)
 
 
 def _is_sqlite(name: str, directory: int) -> bool:

@@ -42,6 +42,12 @@ def test_uploads_count_after_the_start_and_without_their_names(tmp_path: Path) -
     assert (files["count"], files["size_bytes"], files["example"]) == (3, 6, "/app/media")
 
 
+def test_the_working_directory_is_never_named_as_a_whole(tmp_path: Path) -> None:
+    write_files(tmp_path, b'{"process": {"cwd": "/app"}}', "overlay-containers/1/userdata/config.json")
+    write_files(tmp_path / DIFF, b"x", "app/state.json", "app/totals.csv")
+    assert count(tmp_path)["example"] == "/app/state.json"
+
+
 def test_a_database_counts_if_only_its_wal_has_changed_since_the_start(tmp_path: Path) -> None:
     write_files(tmp_path / DIFF, SQLITE, "app/.state")
     started_wall_s = (tmp_path / DIFF / "app/.state").stat().st_ctime
