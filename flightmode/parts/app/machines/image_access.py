@@ -78,8 +78,10 @@ ExecStart=/bin/sh {script_file}"""
     return sh(t"""nft list ruleset | grep -qF {at.container_ids} || {{ echo {too_old}; exit 1; }}
 {render_durable_write(sh(t"printf '%s\\n' {script}"), script_file):raw}
 {render_durable_write(sh(t"printf '%s\\n' {unit}"), f"{UNITS}/{at.containers_unit}"):raw}
+if ! systemctl is-active --quiet {at.containers_unit}; then
 systemctl daemon-reload
 systemctl start {at.containers_unit} || {{ journalctl -q -o cat -n 10 -u {at.containers_unit}; exit 1; }}
+fi
 install -d -m 700 -o {at.user} -g {at.user} {at.image_store_dir}""")
 
 

@@ -194,9 +194,9 @@ def load(loading: Loading, release: str, image: dict[str, Any]) -> None:
     _start_watching_disk(loading)
     tag = f"{_REPOSITORY}:{release}"
     _podman("tag", _pull(loading, image, stored_diff_ids), tag)
+    # The mount and podman's note of it end with this process's mount namespace.
     root = _podman("image", "mount", tag)
     Path(loading.shell_file).write_text(next((shell for shell in _SHELLS if is_file_in_image(root, shell)), ""))
-    _podman("image", "unmount", tag)
 
 
 def copy_static_folders(loading: Loading, release: str, image: dict[str, Any]) -> None:
