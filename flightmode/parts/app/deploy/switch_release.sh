@@ -3,13 +3,13 @@ rm -f @at.passed_marker@
 [ ! -L @at.current_link@ ] || ln -sfn "$(readlink @at.current_link@)" @at.previous_link@
 ln -sfn @at.releases_dir@/@release@ @at.current_link@.new
 starts_alone=false
-## A job may start at any moment, so the units can enter an image for as long as the link leads to one.
+## A job may start at any moment, so the drop-ins for images must exist whenever the link points to an image.
 if [ -f @at.images_dir@/@release@ ]; then
 @prepare_for_image:raw@
 starts_alone=@is_first_start:raw@
 fi
 ## The start script may migrate.  Workers and jobs would run it too, so they wait until the web server answers.
-## After a failure they wait on, for the switch that goes back.
+## If it fails, they keep waiting until the switch back to the previous release.
 ! $starts_alone || : > @at.first_start_marker@
 @replace_current_link:raw@
 [ -f @at.images_dir@/@release@ ] || @prepare_for_source:raw@
@@ -19,7 +19,7 @@ if $starts_alone; then
 @restart_web_server:raw@
 @check_web_server:raw@
 fi
-## The check must see the workers run, whichever release the nodes want.
+## Release the workers, even if the nodes still want another release: the health check must see them run.
 rm -f @at.boot_hold_file@ @at.first_start_marker@
 @restart_workers:raw@
 if ! $starts_alone; then

@@ -27,7 +27,7 @@ BIND_DROP_IN: Final = f"{UNITS}/{PRODUCTION.slice}.d/image.conf"
 
 
 def render_image_programs(at: AppInstance) -> dict[str, str]:
-    """Render the programs by their paths.  The first enters the containers' user namespace and a mount namespace."""
+    """Render the programs by their paths.  The shebang of `run-image` enters its user and mount namespaces."""
     enter = f"/usr/bin/nsenter --preserve-credentials --user={at.containers_dir}/userns /usr/bin/unshare --mount"
     return {
         at.run_image_program: f"#!/usr/bin/env -S {enter} {SYSTEM_PYTHON} -IS\n{inspect.getsource(run_image)}",
@@ -36,13 +36,13 @@ def render_image_programs(at: AppInstance) -> dict[str, str]:
 
 
 def list_container_properties(at: AppInstance) -> list[str]:
-    """Return the only [Service] lines in which an image's sandbox differs.  They are podman's, and not the image's."""
+    """Return the [Service] lines that relax the sandbox for podman.  The container does not get these rights."""
     paths = " ".join(f"-{at.containers_dir}/{name}" for name in ("layers", "layers-spare", "hidden/proc"))
     return ["RestrictNamespaces=user mnt pid ipc", f"ReadWritePaths={paths}"]
 
 
 def list_network_properties(at: AppInstance) -> list[str]:
-    """Return the further [Service] lines of the web server.  They serve `run_in_network.py`, and not the image."""
+    """Return the web server's extra [Service] lines.  They are for `run_in_network.py`, not for the container."""
     return [
         f"Environment={run_image.NETWORK_VARIABLE}={at.run_in_network_program}",
         "RestrictNamespaces=net",
@@ -63,7 +63,7 @@ def render_prepare_script(at: AppInstance) -> str:
 
 
 def start_containers_unit(at: AppInstance) -> str:
-    """Return the commands that install and run `prepare_containers.sh`, if the firewall knows the containers' users."""
+    """Return the commands that install and run `prepare_containers.sh`.  They fail unless the firewall has its UIDs."""
     too_old = "the firewall of this machine does not cover containers: run `flightmode upgrade`"
     script_file = f"{at.directory}/prepare-containers"
     script = render_prepare_script(at)
@@ -96,8 +96,8 @@ def list_drop_ins(at: AppInstance) -> list[str]:
 def _allow_ports_in_own_network(release: str) -> str:
     """Return the command that lifts the slice's `SocketBindDeny=`, if the release has `app.image.port`.
 
-    That setting also covers the web server's own network, where port 80 and the relay's 6432 harm nobody.  The
-    machine's ports keep the firewall and the guard.
+    That setting ignores network namespaces, so it would refuse port 80 and the relay's 6432 in the web server's own
+    network.  It is lifted for workers and jobs too.  The firewall and the guard still protect the machine's ports.
     """
     allow = render_durable_write("printf '[Slice]\\nSocketBindAllow=any\\n'", BIND_DROP_IN)
     return sh(t"""if grep -qE '"port": ?[0-9]' {PRODUCTION.images_dir}/{release}; then
@@ -109,8 +109,8 @@ else rm -f {BIND_DROP_IN}; fi""")
 def prepare_for_image(at: AppInstance, release: str) -> str:
     """Return the commands that let the units enter an image, and that close its TCP ports to other machines.
 
-    Most images listen on all addresses, because a container has a network of its own.  The rule drops the SYN-ACK
-    with which the application would accept a connection.  It leaves out the web server's port, which the entry's
+    Most images listen on all addresses, because Docker gives them a private network.  The rule drops the SYN-ACK
+    with which the application would accept a connection.  It exempts the web server's port, which the entry's
     firewall protects.  The staging site needs no rule, because its firewall closes the ports of any release.
     """
     needs = [f"{relation}={at.containers_unit} {_name_repair_unit(at)}" for relation in ("Wants", "After")]
@@ -145,10 +145,10 @@ def prepare_for_source(at: AppInstance) -> str:
 
 
 def render_repair_command(at: AppInstance) -> str:
-    """Return the commands that run `prepare_for_source` if a switch was interrupted, and the release is no image.
+    """Return the commands that run `prepare_for_source` if a switch was interrupted, and the release is not an image.
 
-    The link and the drop-ins can't change at once, and a source release refuses to start in an image's sandbox.
-    A switch that still runs has the lock.
+    The link and the drop-ins can't change atomically, and a source release refuses to start in an image's sandbox.
+    The commands do nothing while a switch holds the lock.
     """
     return f"""set -e
 mkdir -p {at.deploy_dir}
@@ -163,7 +163,7 @@ def _name_repair_unit(at: AppInstance) -> str:
 
 
 def _render_repair_unit(at: AppInstance) -> str:
-    """Root runs it before each start of a unit that has the drop-in.  It gets none of the application's variables."""
+    """Render the unit that root runs before each unit with the drop-in, without the application's variables."""
     return f"""[Unit]
 Description=Flightmode: keeps an image's sandbox from a source release of {at.user}
 StartLimitIntervalSec=0
@@ -176,7 +176,7 @@ ExecStart=/bin/sh -c {quote_argument(render_repair_command(at))}"""
 
 
 def render_removal(at: AppInstance) -> str:
-    """Return the commands that remove all this and the images, when the application or the staging site has stopped."""
+    """Return the commands that remove the drop-ins, units, mounts and images.  The instance must have stopped."""
     drop_ins = [*list_drop_ins(at), *([BIND_DROP_IN] if at == PRODUCTION else [])]
     return f"""rm -f {" ".join(drop_ins)} {UNITS}/{_name_repair_unit(at)}
 [ ! -e {UNITS}/{at.containers_unit} ] || systemctl stop {at.containers_unit}

@@ -5,7 +5,7 @@ set -e
 mkdir -p @at.containers_dir@
 cd @at.containers_dir@
 install -d -m 700 hidden hidden/proc
-## The kernel lets a container mount /proc only if some mount of it is uncovered, and the sandbox covers parts of its own.
+## The kernel lets a container mount /proc only if a fully visible procfs exists, and the sandbox masks parts of /proc.
 mountpoint -q hidden/proc || mount -t proc -o nosuid,nodev,noexec proc hidden/proc
 
 # The space of all writable layers is reserved: a twentieth of the disk, and at most 4 GB.
@@ -26,10 +26,10 @@ mount_layers() {
     chmod 700 "$1"
 }
 mount_layers layers $((size_mb - size_mb / 5))
-# Containers start here while the others have filled their file system.
+# New containers start here when the running ones have filled the first file system.
 mount_layers layers-spare $((size_mb / 5))
 
-# The application's user owns this user namespace, so it may enter it.  It is root there, and has 65535 other users.
+# The application's user owns this user namespace, so it may enter it.  It is root there, and 65535 more IDs are mapped.
 if ! mountpoint -q userns; then
     touch userns
     @make_user_namespace@ @at.user@ @first_id:d@ hidden/proc userns

@@ -3,16 +3,16 @@
     words              a program and its arguments
     command, migrate   one shell command
     python             the arguments for the image's Python, which runs without ENTRYPOINT
-    check              the same, but through the ENTRYPOINT
+    check              like `python`, but through the ENTRYPOINT
     build              one shell command without ENTRYPOINT, whose changes become part of the image
-    store              a program of the machine, whose podman manages the store of images
+    store              a program outside any image, with podman set up to write the image store
 
 This file is installed on each machine, where Debian's Python runs it, so it imports only the standard library.  It
-runs as the application's user, inside the unit's sandbox.  Its first line (`image_access.py`) has entered the user
-namespace in which that user is root.  It stays as the unit's main process, and passes signals on.
+runs as the application's user, inside the unit's sandbox.  Its shebang line, which `image_access.py` adds, enters the
+user namespace in which that user is root.  It remains the unit's main process, and forwards signals.
 
-Each start has a podman of its own, with its own state and process namespace.  So a kill leaves no process and no
-stale container behind, but only a directory, which the next start deletes.
+Each start runs podman with its own state and PID namespace.  So killing this process leaves no process or stale
+container behind.  Only the writable layer's directory remains, and the next start deletes it.
 """
 
 import errno
@@ -40,7 +40,7 @@ WATCHER_NAME = "entrypoint-wait"
 ENTRYPOINT_S = 120.0
 """How long an ENTRYPOINT may take to start a migration, a job or `flightmode run`."""
 ENTRYPOINT_S_VARIABLE = "FLIGHTMODE_ENTRYPOINT_S"
-"""A deploy may allow more time with it, because the first start of a release may migrate."""
+"""Overrides `ENTRYPOINT_S`.  A deploy sets it, because the first start of a release may migrate."""
 SHELL_FILE = "shell"
 """A file in the release, with the path of the image's shell.  It is empty if there is none."""
 NETWORK_VARIABLE = "FLIGHTMODE_RUN_IN_NETWORK"
@@ -48,13 +48,13 @@ NETWORK_VARIABLE = "FLIGHTMODE_RUN_IN_NETWORK"
 USUAL_PORT_VARIABLE = "FLIGHTMODE_USUAL_PORT"
 """On the staging site, the port that an image without `app.image.port` has in production."""
 _COMPLAIN_S = 10.0
-"""When a web server or a worker logs that it is still not started.  A failed health check shows that log."""
+"""Seconds until we log that a web server or worker has not been started.  A failed health check shows that log."""
 _IMAGE_COMMAND = "{cmd}"
 _DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _CANNOT_RUN = 127
 _POLL_S = 0.05
 _SCRATCH = Path("/var/tmp")
-"""Gets a file system in memory that only this start sees, for podman's state and the secrets."""
+"""The mount point of a private tmpfs, which holds podman's state and the secrets."""
 _SHARED = "/run/flightmode"
 """Where the container finds the scripts below, and leaves what they record."""
 _MACHINE_VARIABLES = re.compile(
@@ -65,14 +65,14 @@ _SERVICE_VARIABLES = ("DATABASE_URL", "CACHE_URL", "QUEUE_URL")
 _LOOPBACK_ADDRESS = re.compile(r"[/@]((?:127\.[0-9.]+|\[::1\]):[0-9]+)(?:[/?]|$)")
 _SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--mount-proc")
-"""The kernel ends this process namespace with this process."""
+"""Runs a command in a new PID namespace, whose processes the kernel kills when this process dies."""
 _INIT = "/usr/bin/tini-static"
 """Docker's init.  Podman's own exits with 1 if the program is missing, and not with 127."""
 _SHELLS = ("sh", "ash", "dash", "bash")
 _INITS = ("tini", "tini-static", "dumb-init", "catatonit")
-"""The ENTRYPOINT of many images."""
+"""Init programs, which many images use as their ENTRYPOINT."""
 _LONGEST_LINE = 2**13
-"""A longer variable is not put into podman's file."""
+"""The longest line that is written to podman's --env-file."""
 
 _VARIABLE = re.compile(r"\$(\w+)|\$\{(\w+)\}", re.ASCII)
 _WORD_PART = re.compile(
@@ -89,8 +89,10 @@ _STRICT = "set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; "
 """Makes a shell stop at the first failure.  Debian 12's sh has no pipefail."""
 
 # An ENTRYPOINT that is the web server would serve instead: a migration would not end, and a worker would look healthy.
-# So it gets a script that records the start, unless the command's first word is a verb of its own, or a subcommand.
-# A subcommand is no program, and goes to a program whose exit status is the ENTRYPOINT's: `exec shop "$@"`.
+# So its argument is a wrapper, the recorder, which notes that the command has started.  In two cases it gets the
+# command itself, and the start is not verified:
+# - The script branches on the command's first word, as in `case $1 in sync)`.
+# - That word is a subcommand: it is not on the PATH, and the ENTRYPOINT hands it to a program, as in `exec shop "$@"`.
 _THROUGH_ENTRYPOINT = """script_has() {{ printf '%s\\n' "$script" | grep -qE -- "$1"; }}
 is_subcommand() {{
     ! command -v -- {word} >/dev/null || return 1
@@ -118,7 +120,7 @@ exec {entrypoint} {shell} {shared}/command
 _RECORD_START = """: > {shared}/started
 exec {command}
 """
-# An ENTRYPOINT exits with 0 if another line follows "$@".
+# This recorder also saves the exit status, which an ENTRYPOINT loses if another line follows "$@".
 _RECORD_STATUS = """trap : HUP INT QUIT TERM
 : > {shared}/started
 {command}
@@ -135,9 +137,9 @@ class Start:
 
     words: list[str]
     scripts: dict[str, str] = field(default_factory=dict)
-    """The files that prove that the ENTRYPOINT has started the command, by name.  Empty if no proof is needed."""
+    """The scripts that record that the ENTRYPOINT has started the command, by file name.  Empty if none is needed."""
     complaint: str = ""
-    """What to print without that proof."""
+    """What to print if the start is not recorded."""
     is_meant_to_end: bool = False
     entrypoint_s: float = ENTRYPOINT_S
 
@@ -147,7 +149,7 @@ class _Process:
     pid: int
     parent_pid: int
     inner_pids: list[int]
-    """Its number in each process namespace below this one: podman's, and the container's."""
+    """Its PID in each nested PID namespace: podman's, and then the container's."""
     caught_signals: int
     arguments: list[str]
 
@@ -205,7 +207,7 @@ def merge_environment(image: dict[str, Any], given: dict[str, str], user: str) -
 
 
 def plan_network(image: dict[str, Any], given: dict[str, str]) -> tuple[dict[str, str], list[str]]:
-    """Return the variables that change, and the words before podman's.  Both are empty on the machine's network."""
+    """Return the variables to override, and the prefix of podman's command.  Both are empty on the host network."""
     if NETWORK_VARIABLE not in given:
         return {}, []
     port = str(image.get("port") or given.get(USUAL_PORT_VARIABLE) or given["PORT"])
@@ -225,7 +227,7 @@ def plan_start(
     if mode == "command" and asked == [_IMAGE_COMMAND]:
         return Start([*entrypoint, *image.get("cmd", ())])
     words, command = _find_command(mode, asked, variables, shell)
-    # Only the image's own shell knows a variable such as HOME, and it keeps a secret out of podman's arguments.
+    # The image's shell expands variables: only it knows HOME, and no secret then appears in podman's arguments.
     needs_expansion = command != shlex.join(words)
     direct_start = Start([shell, "-c", f"exec {command}"] if shell and needs_expansion else words)
     # An ENTRYPOINT may migrate the database, so the release check decides whether to run it.
@@ -234,7 +236,7 @@ def plan_start(
     if _ends_in_shell(entrypoint):
         return Start([*entrypoint, f"exec {command}"])
     if not shell:
-        # Nothing could record the start, and such an ENTRYPOINT is no script that prepares anything.
+        # Without a shell, the start can't be recorded, and the ENTRYPOINT can't be a setup script.
         _say("the image's ENTRYPOINT is skipped, because it may be the web server.")
         return direct_start
     entrypoint_s = float(variables.get(ENTRYPOINT_S_VARIABLE, ENTRYPOINT_S))
@@ -275,7 +277,7 @@ def _match_own_verb(word: str) -> str:
 
 
 def _find_command(mode: str, asked: list[str], variables: dict[str, str], shell: str) -> tuple[list[str], str]:
-    """Return the command's words, and the text from which the image's shell makes them."""
+    """Return the command as a list of arguments, and as code for the image's shell."""
     if mode == "words":
         words = asked
     elif mode in ("python", "check"):
@@ -290,7 +292,7 @@ def _find_command(mode: str, asked: list[str], variables: dict[str, str], shell:
 
 
 def _ends_in_shell(words: list[str]) -> bool:
-    """Whether the next word would be a shell's code, as after `sh -c`."""
+    """Whether a shell would run the next argument as code, as after `sh -c`."""
     has_shell = any(word.endswith("sh") for word in words[:-1])
     return has_shell and _SCRIPT_OPTION.fullmatch(words[-1]) is not None
 
@@ -298,7 +300,7 @@ def _ends_in_shell(words: list[str]) -> bool:
 def configure_podman(store: Path, layer: Path | None) -> dict[str, str]:
     """Write podman's settings, and return its variables.  With a `layer`, it writes there and only reads the store."""
     subprocess.run(["/bin/mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", _SCRATCH], check=True, env={})
-    # Podman's database has the containers' variables, and must not outlast them.  Version 5 uses the second name.
+    # Podman's database holds the containers' variables, so it stays on the tmpfs.  Podman 5 uses db.sql.
     (_SCRATCH / "libpod").mkdir()
     for name in ("libpod", "db.sql"):
         with suppress(FileExistsError):
@@ -344,9 +346,9 @@ def _read_machine_uid() -> int:
 
 @contextmanager
 def open_layer(layers: Path) -> Iterator[Path]:
-    """Make a directory for a writable layer, and delete those whose process has been killed.  A lock marks its use.
+    """Create and lock a directory for a writable layer.  Delete the unlocked ones, whose process was killed.
 
-    It goes to the spare file system if that has more room.  `layer_scan.py` reads the pid and the time in its name.
+    It is created on the spare file system if that has more room.  `layer_scan.py` reads the PID and time in its name.
     """
     areas = sorted(layers.parent.glob(f"{layers.name}*"))
     with _lock(layers, fcntl.LOCK_EX):
@@ -377,7 +379,7 @@ def _measure_room(area: Path) -> int:
 
 
 def _delete_layer(layer: Path) -> None:
-    """What stays is tried again at the next start.  `shutil.rmtree` would raise RecursionError in a deep tree."""
+    """Delete a layer.  The next start retries a failure.  `shutil.rmtree` raises RecursionError in a deep tree."""
     subprocess.run(["/bin/rm", "-rf", "--one-file-system", layer], check=False, env={})
 
 
@@ -398,7 +400,7 @@ def list_run_options(mode: str, image: dict[str, Any], start: Start, mounts: lis
     options += ["--security-opt=no-new-privileges", "--unsetenv-all", f"--entrypoint={json.dumps(start.words[:1])}"]
     # Group 0 is the application's group on the machine, which may write the directories in `mounts`.
     options += ["--group-add=0", *(f"--volume={mount}" for mount in mounts)]
-    # The kernel gives process 1 no signal that it does not handle.  Only s6-overlay's /init insists on that number.
+    # PID 1 ignores signals that it has no handler for, so an init runs first.  But s6-overlay's /init must be PID 1.
     if image.get("entrypoint") != ["/init"] or mode == "build":
         options.append("--init")
     if mode == "words":
@@ -409,10 +411,10 @@ def list_run_options(mode: str, image: dict[str, Any], start: Start, mounts: lis
 
 
 def pass_variables(variables: dict[str, str], given: dict[str, str], podman_variables: dict[str, str]) -> list[str]:
-    """Return the options that pass the variables without showing a value that is `given`, and so may be a secret.
+    """Write the --env-file, and return podman's options for the variables.  They show no value from `given`.
 
-    Podman's file can't hold a line break, so podman inherits such a value.  It must inherit nothing from the image,
-    because it runs outside the container.
+    Those values may be secrets.  One that is too long for the file, or has a line break, is added to
+    `podman_variables`.  The image's own variables never are, because podman runs outside the container.
     """
     options = [f"--env-file={_SCRATCH}/variables"]
     lines = []
@@ -432,7 +434,7 @@ def pass_variables(variables: dict[str, str], given: dict[str, str], podman_vari
 
 
 def _list_container_processes() -> list[_Process]:
-    """Return the living processes in this start's container, in the order of their numbers there."""
+    """Return the container's processes without zombies, sorted by their PID in the container."""
     children = dict[int, list[_Process]]()
     for name in filter(str.isdigit, os.listdir("/proc")):
         with suppress(OSError):
@@ -452,15 +454,15 @@ def _list_container_processes() -> list[_Process]:
 
 
 def _find_receivers(process: _Process, number: int, processes: list[_Process]) -> list[int]:
-    """Return who gets a signal that is meant for this process.
+    """Return the PIDs to signal: this process, or else its descendants.
 
-    A shell without a trap would end at once, and with it the container, in the middle of a worker's task.  An init
-    is passed over if it would hand the signal to such a shell.
+    A shell without a trap is skipped.  It would exit at once, and end the container in the middle of a worker's
+    task.  An init is skipped if it would forward the signal to such a shell.
     """
     children = [each for each in processes if each.parent_pid == process.pid]
     below = [pid for child in children for pid in _find_receivers(child, number, processes)]
     program = os.path.basename(process.arguments[0])
-    # Each shell catches SIGINT, and passes it to nobody.  A script with a trap for it has one for SIGTERM too.
+    # A shell catches SIGINT even without a trap, so look at SIGTERM: a script that traps one traps both.
     has_trap = process.catches(signal.SIGTERM if number == signal.SIGINT else number)
     is_deaf_shell = process.is_recorder or (program in _SHELLS and not has_trap)
     is_init_of_deaf_shell = program in _INITS and below != [child.pid for child in children]
@@ -475,7 +477,7 @@ class Container:
         self._has_init = "--init" in words
         self._is_interactive = "--interactive" in words
         self._last_pids: set[int] = set()
-        """After a stop signal that went past a shell: the processes whose end is the container's."""
+        """The processes that got a stop signal in place of their shell.  The container is killed when they exit."""
         self._fatal_signal = 0
         self._podman = subprocess.Popen([*_TIED, *words], env=variables, cwd="/", start_new_session=True)
         for number in _SIGNALS:
@@ -525,7 +527,7 @@ class Container:
         return bool(self._last_pids and living_pids) and living_pids.isdisjoint(self._last_pids)
 
     def wait(self) -> int:
-        """Return the exit status, as a shell would."""
+        """Return the exit status, as a shell would.  Death by the image's STOPSIGNAL is reported as SIGTERM."""
         woken, waker = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         signal.set_wakeup_fd(waker)
         watched = [woken]
@@ -576,9 +578,9 @@ def _supervise(container: Container, start: Start, shared: Path) -> int:
 
 
 def list_mounts(mode: str, asked: list[str], user: str, given: dict[str, str]) -> list[str]:
-    """Return the machine's files that the container sees.  The image has no say in them."""
+    """Return the container's bind mounts.  They don't depend on the image."""
     if mode == "build":
-        # It may set setuid bits, which must stay inside the store.
+        # A build may create setuid files, which must stay inside the store.
         return []
     mounts = [f"/var/lib/{user}:/var/lib/{user}"]
     if mode in ("python", "check"):
@@ -609,7 +611,7 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
     status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
     if mode == "build":
         if status == 0:
-            # An image would keep the container's variables, and with them the secrets.
+            # `podman commit` would store the container's variables, including the secrets.
             blanks = [f"--change=ENV {name}=" for name in variables if name in given]
             _call_podman(["commit", "--quiet", *blanks, "build", tag], podman_variables)
         _call_podman(["rm", "--force", "--ignore", "build"], podman_variables)
@@ -641,7 +643,7 @@ def main() -> None:
         sys.exit(run_container(mode, asked, release, user, configure_podman(store, None)))
     with open_layer(release.parent.parent / "containers" / "layers") as layer:
         status = run_container(mode, asked, release, user, configure_podman(store, layer))
-    # systemd tells an end by a signal from an exit status.
+    # Die by the same signal, because systemd treats an exit status such as 143 as a failure.
     if status - 128 in (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGTERM):
         if status - 128 != signal.SIGKILL:
             signal.signal(status - 128, signal.SIG_DFL)

@@ -1,14 +1,15 @@
 """Runs a container in a network of its own.  Usage: run-in-network SITE_PORT IMAGE_PORT SERVICES podman run ...
 
 `run_image.py` starts this file if the web server's port is not the one that the site has on the machine.  Debian's
-Python runs it, so it imports only the standard library.  It is the first process of podman's process namespace, so
-nothing outlives it.
+Python runs it, so it imports only the standard library.  It is PID 1 of podman's PID namespace, so no process of
+the container outlives it.
 
-It relays the site's port to the image's, and SERVICES, which are loopback addresses as in a URL, out to the machine.
-`slirp4netns` makes all other connections.  Both use sockets of the application's user, so the firewall's rules apply.
+It relays SITE_PORT on the machine to IMAGE_PORT in the container.  In the other direction, it relays SERVICES, a list
+of HOST:PORT on the machine's loopback.  `slirp4netns` carries all other outgoing connections.  The relay and
+`slirp4netns` use sockets of the application's user, so the firewall's rules apply.
 
-Debian 12's pasta would do all this, but it stalls large transfers, and delays a response of two writes by 40 ms.  And
-any such program accepts a request while the web server is down, so that the entry can't give it to another machine.
+Debian 12's pasta would do all this, but it stalls large transfers, and delays a response of two writes by 40 ms.  Any
+port forwarder also accepts connections while the web server is down, so the entry can't retry them on another machine.
 """
 
 import asyncio
@@ -30,11 +31,11 @@ _SLIRP = (
     *("/usr/bin/slirp4netns", "--configure", "--mtu=65520", "--enable-ipv6", "--disable-host-loopback"),
     *("--enable-sandbox", "--enable-seccomp", "--cidr=192.0.0.0/25", "--netns-type=path"),
 )
-"""The default network is 10.0.2.0/24, which a cluster may use.  RFC 6890 reserves this one."""
+"""The default network is 10.0.2.0/24, which a cluster may use.  192.0.0.0/24 is reserved by RFC 6890."""
 _RESOLVERS = {4: "192.0.0.3", 6: "fd00::3"}
-"""Where slirp4netns passes queries to the machine's first resolver, by IP version."""
+"""The addresses at which slirp4netns forwards DNS queries to the machine's first resolver, by IP version."""
 _SETTINGS = {"ipv4/ip_unprivileged_port_start": "0", "ipv6/conf/default/accept_dad": "0"}
-"""As in Docker, any user may listen on a port below 1024.  An IPv6 address works at once."""
+"""As in Docker, any user may listen on a port below 1024.  Duplicate address detection would delay IPv6."""
 _LOOPBACK = "127.0.0.1"
 _CLONE_NEWNET = 0x40000000
 _TCP_LISTEN = "0A"
@@ -44,7 +45,7 @@ _POLL_S = 0.05
 
 
 class _Network:
-    """A new network namespace.  One thread stays in it, because it would lack the right to return."""
+    """A new network namespace, with a thread that stays in it.  We lack the capability to switch back with setns."""
 
     def __init__(self) -> None:
         self.inside = ThreadPoolExecutor(1)
@@ -123,7 +124,7 @@ class _Relay:
         self._accept_each(listening.result(), pass_out)
 
     async def flush(self) -> None:
-        """Wait until the machine has what the web server wrote before it ended."""
+        """Wait up to `_FLUSH_S` for the exited web server's last responses to be relayed."""
         if self._responses:
             await asyncio.wait(self._responses, timeout=_FLUSH_S)
 
@@ -145,7 +146,7 @@ class _Relay:
         return True
 
     async def _copy(self, source: socket.socket, target: socket.socket) -> None:
-        """Copy one direction to its end.  The other goes on after an error, because an answer may still be unread."""
+        """Copy one direction until EOF or an error.  The other continues, because a response may still be unread."""
         with suppress(OSError):
             while rest := await self._copy_until_full(source, target):
                 await self._loop.sock_sendall(target, rest)
@@ -153,7 +154,7 @@ class _Relay:
             target.shutdown(socket.SHUT_WR)
 
     async def _copy_until_full(self, source: socket.socket, target: socket.socket) -> bytes:
-        """Return what the target could not take, or nothing at the end.  A callback is faster than `sock_recv`."""
+        """Copy until the target is full, and return the unsent bytes, or none at EOF.  `sock_recv` would be slower."""
         outcome: asyncio.Future[bytes] = self._loop.create_future()
 
         def pass_on() -> None:
@@ -169,7 +170,7 @@ class _Relay:
 
 
 def _pass_once(source: socket.socket, target: socket.socket) -> bytes | None:
-    """Return None if the copy can go on, and otherwise what is unsent, which is empty at the end or after an error."""
+    """Copy one block.  Return None to continue, the unsent bytes if the target is full, or b'' at EOF or an error."""
     data = b""
     try:
         data = source.recv(_READ_BYTES)
@@ -194,7 +195,7 @@ def _start(work: Coroutine[Any, Any, None], running: set[asyncio.Task[None]]) ->
 
 
 def _list_resolver_options() -> list[str]:
-    """Return podman's option for a resolver on the machine's loopback.  The container reaches any other itself."""
+    """Return --dns if the machine's resolver is on its loopback.  The container can reach any other directly."""
     with suppress(FileNotFoundError, ValueError):
         if first := re.search(r"(?m)^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(errors="replace")):
             address = ipaddress.ip_address(first[1])
@@ -203,7 +204,7 @@ def _list_resolver_options() -> list[str]:
 
 
 async def _await_end(container_pid: int, slirp_pid: int) -> int:
-    """Return podman's exit status, as a shell would.  All orphans of the process namespace are children too."""
+    """Return podman's exit status, as a shell would.  As PID 1, this also reaps orphans."""
     has_news = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, has_news.set)
     while True:

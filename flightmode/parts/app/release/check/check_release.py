@@ -1,4 +1,4 @@
-"""Asks the machines about a built release, and about the running one that it is compared with."""
+"""Runs the release check on the machines: for a built release, and for the running one as a baseline."""
 
 import json
 import re
@@ -62,9 +62,9 @@ async def check_release(
     image: ImageRelease | None = None,
     admit: AdmitEntrypoint | None = None,
 ) -> list[ReleaseFinding]:
-    """Run the probe on the machines.  A probe that fails gives a finding, and no error.
+    """Run the probe on the machines.  A failed probe is reported as a finding, not raised.
 
-    Without `admit`, the release is one that runs already, and its ENTRYPOINT may run too.
+    `admit` decides whether the image's ENTRYPOINT may run.  Omit it for the running release, whose ENTRYPOINT may.
     """
     setup = resolve_image_command(describe_setup(machines.config), image)
     setup = replace(setup, replaces_release=machines.record.good not in ("", release))
@@ -87,7 +87,7 @@ async def check_release(
             facts = prepared
             setup = replace(setup, entrypoint=())
         elif admit is None:
-            # It may refuse a schema that a newer release has migrated.  The release's faults are no less known.
+            # The old ENTRYPOINT may refuse a newer schema.  The faults found without it still count as known.
             facts = [replace(each, is_exact=True) for each in facts]
         else:
             image_findings.append(prepared)
@@ -98,7 +98,7 @@ async def check_release(
 async def probe_through_entrypoint(
     machines: DeployMachines, names: Sequence[str], request: ReleaseProbeRequest, probe: RunProbe
 ) -> list[ReleaseFacts] | ReleaseFinding:
-    """Return the facts, or why the ENTRYPOINT has not started the probe.  It may migrate, so it first runs alone."""
+    """Return the facts, or why the ENTRYPOINT has not started the probe.  It may migrate, so one machine goes first."""
     request = replace(request, runs_entrypoint=True)
     first, *others = names
     machines.report(f"{first}: running the image's ENTRYPOINT for the check")
@@ -114,8 +114,8 @@ async def probe_through_entrypoint(
 async def read_running_faults(machines: DeployMachines, new_findings: Sequence[ReleaseFinding]) -> frozenset[str]:
     """Return the definite faults of the running release.  If it gives no answer, it counts as free of faults.
 
-    It must run before the migration, which may break the running release.  That release is loaded only if the new
-    one has a definite finding.  Its page is always read, because it is gone when the new page can be read.
+    Call this before the migration, which may break the running release.  That release is probed only if the new
+    one has a definite finding.  Its health page is always fetched, because that is impossible after the switch.
     """
     release = find_running_release(machines.record, machines.present)
     holders = [machine.name for machine in machines.present if release in machine.built]
@@ -133,13 +133,13 @@ async def read_running_faults(machines: DeployMachines, new_findings: Sequence[R
 
 
 def parse_asset_finding(config: Config, output: str) -> ReleaseFinding | None:
-    """Return the finding for the page's files that a health check has found unserved."""
+    """Return a finding if the health check's output lists assets of the page that are not served."""
     unserved = [line.removeprefix(UNSERVED) for line in output.splitlines() if line.startswith(UNSERVED)]
     return judge_page_assets(health_check_path(config), unserved) if unserved else None
 
 
 async def fetch_image(machines: DeployMachines, name: str, release: str) -> ImageRelease | None:
-    """Return the image that the release's archive describes.  A damaged archive must not stop its replacement."""
+    """Return the image in the release's archive.  A damaged archive gives None, so that it can't block a deploy."""
     archive = await machines.download_file(name, steps.SendArchive(release))
     try:
         return None if archive is None else read_image(archive)

@@ -62,7 +62,7 @@ def list_chunks(at: AppInstance) -> str:
 
 
 def _delete_damaged_chunks(at: AppInstance, release: str) -> str:
-    """Otherwise the machine would go on listing such a chunk, and no image with that layer could be unpacked."""
+    """Delete the image's chunks that fail their checksum.  A chunk that the machine lists is never sent again."""
     return sh(t"""grep -oE '[0-9a-f]{{64}}' {at.images_dir}/{release} | while read -r each; do
     chunk={at.chunks_dir}/$each
     if [ -e "$chunk" ] && ! echo "$each  $chunk" | sha256sum --check --status; then
@@ -98,13 +98,13 @@ def _list_store_runner(config: Config, purpose: str) -> list[str]:
     lines += [*list_container_properties(at), f"ReadWritePaths={at.image_store_dir}", *BUILD_LIMITS]
     lines += [f"Wants={at.containers_unit}", f"After={at.containers_unit}"]
     options = [f"--property={line}" for line in lines if line]
-    # The default is the command, whose lines systemd would read as settings.
+    # The description defaults to the command, whose lines systemd would read as settings.
     description = f"--description=Flightmode: {purpose}"
     return ["systemd-run", "--quiet", "--collect", "--wait", "--pipe", description, *options]
 
 
 def _install_prune_script(config: Config) -> str:
-    """Return the command that writes the script with which pruning and a failed load free the store's space."""
+    """Return the command that installs the script that frees the store's space, after pruning or a failed load."""
     # systemd expands each `$` of an argument.
     prune = f"exec {_call_loader(config, 'prune')}".replace("$", "$$")
     script = sh(t"{_list_store_runner(config, 'removes old images')} /bin/sh -c {prune} </dev/null >&2")
@@ -112,7 +112,7 @@ def _install_prune_script(config: Config) -> str:
 
 
 def load_release(config: Config, release: str) -> str:
-    """Give podman an image whose chunks have arrived."""
+    """Load an image whose chunks have arrived into podman's store, and run `app.build` in it."""
     at = config.app.instance
     home = f"{at.releases_dir}/{release}"
     limits = [f"ReadWritePaths={at.image_store_dir}", _KEEPS_SETUID, *BUILD_LIMITS]

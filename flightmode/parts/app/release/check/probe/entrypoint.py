@@ -15,12 +15,12 @@ _READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
 _BRANCHES = re.compile(r"\$\{?[#1]")
 _DETACHES = re.compile(r"(?<!&)&[\s)]|--(detach|daemon)|\bcelery .* -D\b|\b(multi|service \S+) start\b|\bsupervisord\b")
 _FUNCTION = re.compile(r"(?ms)^(function +[\w-]+ *(\(\))?|[\w-]+ *\(\))\s*\{ *\n.*?^\}")
-"""In a function, `$1` is no argument of the script."""
+"""In a function, `$1` is not an argument of the script."""
 _LAUNCHER = re.compile(
     r"((exec|eval|env|tini|dumb-init|nice|nohup|ddtrace-run|opentelemetry-instrument|(poetry|uv|pipenv|pdm) run"
     r"|newrelic-admin run-program|(gosu|su-exec|s6-setuidgid|envdir) \S+|setpriv|runuser -u \S+|-\S+) )*"
 )
-"""The words before a command that only start it."""
+"""Wrappers that only start the command after them, such as `exec` or `gosu app`."""
 
 
 def _read_entrypoint_script(entrypoint: list[str]) -> str:
@@ -30,9 +30,9 @@ def _read_entrypoint_script(entrypoint: list[str]) -> str:
 
 
 def prepares_any_command(request: ReleaseProbeRequest) -> bool:
-    """Whether the ENTRYPOINT is a script that does the same for each command, and then starts it.
+    """Whether the ENTRYPOINT is a script that runs the same setup for every command, and then starts the command.
 
-    Only such a one is run.  Any other might serve in the probe's place, or start a worker of the unchecked release.
+    The check runs no other kind: it might start the server instead of the probe, or a worker of the unchecked release.
     """
     script = _read_entrypoint_script(request.entrypoint)
     top_level = _FUNCTION.sub("", script)
@@ -53,7 +53,7 @@ def _names_entrypoint(request: ReleaseProbeRequest) -> bool:
 
 
 def follow_start(request: ReleaseProbeRequest, probe: str) -> ProbeScript | None:
-    """Do what `replace_server` does, for the ENTRYPOINT and the command as `machines/run_image.py` joins them."""
+    """Put the probe in the server's place, in the ENTRYPOINT and command as `machines/run_image.py` joins them."""
     command_script = replace_server(request.command, probe, Path())
     if not request.entrypoint or request.runs_entrypoint or _names_entrypoint(request):
         return command_script

@@ -18,7 +18,7 @@ _SUPERVISORS_FILES = {
     "supervisord": ("supervisord.conf", "supervisor/**/*.conf", "supervisor.d/*", "supervisord.d/*"),
     "/init": ("cont-init.d/*", "services.d/*/run", "s6-overlay/s6-rc.d/*/run", "s6-overlay/s6-rc.d/*/up"),
 }
-"""What these programs read below /etc without being told."""
+"""The files under /etc that these programs read by default."""
 _WRITES_SETTINGS = re.compile(
     r"(\b(cp|mv|ln|tee|sed +-\w*i\S*) .*|> *\S*)(\.py|\.env|\.ya?ml|\.toml|\.ini|\.json|\.cfg|secret\w*|key)\b"
     r"|\bpython[\d.]* +\S*(conf|setting|secret|env)[^\s/]*\.py"
@@ -32,7 +32,7 @@ _MAKES_APPLICATION = re.compile(r"\bget_[wa]sgi_application\(")
 
 
 def read_script(word: str) -> str:
-    """Return the shell script or the settings file that a word names, without its comments.  Otherwise it is empty."""
+    """Return the shell script or settings file that a word names, without comments.  Empty if it names neither."""
     with suppress(OSError, ValueError):
         path = word if os.path.isfile(word) else shutil.which(word)
         if path and os.path.getsize(path) <= _LARGEST_BYTES:
@@ -43,7 +43,7 @@ def read_script(word: str) -> str:
 
 
 def read_start_text(command: str) -> str:
-    """Return the command, and each file that it names directly or through another."""
+    """Return the command, and the text of each script or settings file that it names, recursively."""
     texts = [command]
     seen: set[str] = set()
     for text in texts:
@@ -66,7 +66,7 @@ def writes_settings(start_text: str) -> bool:
 
 
 def find_chosen_settings(start_text: str) -> str:
-    """Return Django's settings module, if the start sets only one, and under no condition."""
+    """Return Django's settings module, if the start sets exactly one unconditionally, judged by indentation."""
     modules = set(_CHOOSES_SETTINGS.findall(start_text))
     return modules.pop() if len(modules) == 1 else ""
 
