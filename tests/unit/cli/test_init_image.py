@@ -91,6 +91,12 @@ def test_an_unreadable_compose_file_above_the_project_stops_init(capsys: Capture
     assert (ran.status != 0, "compose.yaml can't be read" in ran.err) == (True, True)
 
 
+def test_a_refusal_hints_at_the_help_of_init(capsys: Capture) -> None:
+    commit(Path("shop"), {"README": ""})
+    ran = flightmode(capsys, "init", "cluster", "--app=shop")
+    assert (ran.status, "hint: flightmode init --help" in ran.err) == (65, True)
+
+
 def test_a_link_to_the_projects_pyproject_is_no_workspace(capsys: Capture) -> None:
     Path("shop").mkdir()
     Path("shop/pyproject.toml").symlink_to("backend/pyproject.toml")
@@ -149,6 +155,8 @@ services:
         ({".devcontainer/Dockerfile": SERVES}, (), None),
         ({"Dockerfile": f"{PYTHON}CMD python manage.py runserver"}, (), None),
         ({"docker/Dockerfile": f"{SERVES}COPY dist/ ."}, (), None),
+        ({"api/Dockerfile": f"{SERVES}COPY api/a .", "api/a": ""}, (), "api/Dockerfile"),
+        ({"api/Dockerfile": f"{SERVES}COPY api .", "api/api/a": ""}, (), None),
     ],
 )
 def test_the_choice(capsys: Capture, files: dict[str, str], options: tuple[str, ...], chosen: str | None) -> None:

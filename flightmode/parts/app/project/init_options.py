@@ -66,7 +66,13 @@ def describe_site(options: SiteOptions, home: Path) -> tuple[ExtraSettings, Proj
         if options.dockerfile is not None or options.is_from_source:
             raise RequestWrong("--dockerfile and --from-source need --app", hint="flightmode init --help")
         return ExtraSettings(tables), None
-    draft = _draft_app(options.project, options)
+    try:
+        draft = _draft_app(options.project, options)
+    except ProjectUnfit as error:
+        # The readers are shared with `deploy`, whose help is the default.
+        if error.hint_text == ProjectUnfit.hint:
+            error.hint_text = "flightmode init --help"
+        raise
     if draft.unreadable and not options.skips_unreadable:
         advice = "The draft would lack what is declared there, such as workers. Nothing was written."
         remedy = "Repair that, and commit. Or add --skip-unreadable, and complete [app] yourself."

@@ -89,8 +89,18 @@ def list_dockerfiles(project: ProjectFiles) -> list[DeclaredImage]:
     usual = (path for pattern in _USUAL_PATHS for path in paths if re.fullmatch(pattern, path, re.IGNORECASE))
     declared = [image for image in list_declared_images(project) if project.has_file(image.dockerfile)]
     named = {image.dockerfile for image in declared}
-    candidates = [*declared, *(DeclaredImage(path) for path in usual if path not in named)]
+    of_backend = (path for path in paths if _is_built_from_above(project, path))
+    candidates = [*declared, *(DeclaredImage(path) for path in (*usual, *of_backend) if path not in named)]
     return sorted(candidates, key=_may_be_for_development)
+
+
+def _is_built_from_above(project: ProjectFiles, path: str) -> bool:
+    """A file such as backend/Dockerfile that copies backend/ shows that its context is the project's directory."""
+    if not (named := re.fullmatch(rf"(?i)(app|api|django|backend|server)/{_FILE}", path)):
+        return False
+    text = project.files[project.path_from_root(path)].decode(errors="replace")
+    copies_own = re.search(rf"(?im)^\s*COPY\s+(--(?!from)\S+\s+)*(\./)?{named[1]}[/\s]", text)
+    return bool(copies_own) and not any(each.startswith(f"{named[1]}/" * 2) for each in project.list_paths())
 
 
 def _may_be_for_development(image: DeclaredImage) -> bool:

@@ -2,7 +2,7 @@
 
 import posixpath
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from flightmode.parts.app.project.draft.compose_syntax import (
     interpolate_env_file,
     normalize_service,
 )
-from flightmode.parts.app.project.draft.value_kinds import PLACEHOLDER_VALUE
+from flightmode.parts.app.project.draft.value_kinds import DEVELOPMENT_NAME, PLACEHOLDER_VALUE
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles, find_nested_table
 from flightmode.parts.app.project.rules.yaml_documents import OverridingTable, read_yaml_documents
 
@@ -22,6 +22,8 @@ _FOR_PRODUCTION: Final = re.compile(
     r"([\w-]+/){0,2}((docker-)?compose[._-])?prod(uction)?\.ya?ml|([\w-]+/)?prod(uction)?/(docker-)?compose\.ya?ml"
     r"|(docker-)?compose[._-](deploy|live)\.ya?ml"
 )
+_FOR_POSTGRES: Final = re.compile(r"(docker-)?compose[._-](postgres(ql)?|pg|psql|pgsql)\.ya?ml")
+_ANY_NAME: Final = re.compile(r"(^|/)(docker-)?compose([._-][\w.-]+)?\.ya?ml$")
 _USUAL_FOLDERS: Final = ("", "docker/", ".docker/", "deploy/", "deployment/")
 _COMPOSE_CONTENT: Final = re.compile(rb"(?ms)^(\xef\xbb\xbf)?services:.*\b(build|image|command|extends):")
 """Tells a Compose file from another program's production.yml, also if it can't be parsed."""
@@ -37,10 +39,37 @@ def list_production_files(project: ProjectFiles) -> dict[str, str]:
     """Return each file for production, with the usual file beside it, or else with itself."""
     pairs = {}
     for path in sorted(filter(_FOR_PRODUCTION.fullmatch, project.list_paths()), key=lambda path: "prod" not in path):
-        if "compose" in path or _COMPOSE_CONTENT.search(project.files[project.path_from_root(path)]):
-            neighbours = (locate(path, name) for name in _BASE_NAMES)
-            pairs[path] = next(filter(project.has_file, neighbours), path)
+        if "compose" in path or _COMPOSE_CONTENT.search(_read_bytes(project, path)):
+            pairs[path] = find_usual_beside(project, path)
     return pairs
+
+
+def list_postgres_files(project: ProjectFiles) -> list[str]:
+    """Return the files that are named for PostgreSQL, as in a project that also runs with SQLite."""
+    paths = project.list_paths()
+    return [path for folder in _USUAL_FOLDERS for path in paths if _FOR_POSTGRES.fullmatch(path.removeprefix(folder))]
+
+
+def find_usual_beside(project: ProjectFiles, path: str) -> str:
+    """Return the usual file in the folder of another, or else that other."""
+    return next(filter(project.has_file, (locate(path, name) for name in _BASE_NAMES)), path)
+
+
+def list_unread_files(project: ProjectFiles, read_paths: Sequence[str]) -> list[str]:
+    """Return the other Compose files, except those for development and those that a read one names."""
+    usual = [find_usual_beside(project, path) for path in read_paths]
+    known = {*read_paths, *usual, *(find_override_file(project, path) for path in usual)}
+    named = {
+        locate(path, name.decode())
+        for path in known
+        for name in re.findall(rb"(?m)(?:file:|path:|^ *-|\[|,) *[\"']?([\w./-]+\.ya?ml)", _read_bytes(project, path))
+    }
+    others = (path for path in project.list_paths() if _ANY_NAME.search(path) and path not in known | named)
+    return [path for path in others if not DEVELOPMENT_NAME.search(re.sub("[./]", "-", path))]
+
+
+def _read_bytes(project: ProjectFiles, path: str) -> bytes:
+    return project.files.get(project.path_from_root(path), b"")
 
 
 def is_for_production(path: str) -> bool:

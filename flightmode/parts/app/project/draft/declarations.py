@@ -36,7 +36,8 @@ _WITHOUT_EQUIVALENT: Final = (
 )
 """The keys of a Compose service that change what its program finds or may do."""
 _NO_SHARED_DISK: Final = (
-    "Machines share no disk, so files there are not kept. Put uploads into a bucket: docs/how-to/uploads.md."
+    "Machines share no disk, so files there are not kept. Static files need no volume: [app.static] serves them. "
+    "If it holds uploads, use a bucket: docs/how-to/uploads.md."
 )
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from flightmode.parts.app.project.draft.choose_dockerfile import ProjectImage
+from flightmode.parts.app.project.draft.compose_files import list_unread_files
 from flightmode.parts.app.project.draft.compose_syntax import as_list
 from flightmode.parts.app.project.draft.declared_images import RELEASE_NAME, WEB_NAME, WORKER_NAME
 from flightmode.parts.app.project.draft.description import ProjectDescription
@@ -56,6 +57,12 @@ def choose_compose(project: ProjectFiles, dockerfile: str, draft: ProjectDescrip
     )
     candidates.sort(key=lambda composed: all(service.dockerfile != dockerfile for service in composed.services))
     draft.left_out += (f"{other.path}. The draft follows {candidates[0].path}." for other in candidates[1:])
+    if unread := list_unread_files(project, [composed.path for composed in found]):
+        named = ", ".join(unread[:5]) + (f" and {len(unread) - 5} more" if unread[5:] else "")
+        why = f"The draft follows {candidates[0].path}" if candidates else "The path does not say `prod`"
+        draft.left_out.append(
+            f"{named}. {why}. If production uses such a file, compare its services, variables and volumes with [app]."
+        )
     return candidates[0] if candidates else None
 
 
@@ -139,7 +146,7 @@ def _is_release(service: ComposeService, awaited: set[str]) -> bool:
 
 
 def _is_background(service: ComposeService) -> bool:
-    runs_queue = re.search(r"\b(celery|rq ?worker|dramatiq|huey\w*|qcluster)\b", service.command)
+    runs_queue = re.search(r"\b(celery|rq ?worker|dramatiq|huey\w*|qcluster|taskiq)\b", service.command)
     return not SERVER.search(service.command) and bool(WORKER_NAME.search(service.name) or runs_queue)
 
 

@@ -121,19 +121,37 @@ def describe_image(
     # An image that installs the project as a package has its modules in a place that no COPY names.
     modules = modules or read_modules(project)
     in_commands = image_commands.list_command_variables(start, draft)
-    variables, _ = _describe_variables(project, django, modules, packages, domains, declared, draft, in_commands)
+    variables, reads_database = _describe_variables(
+        project, django, modules, packages, domains, declared, draft, in_commands
+    )
     in_dotenv = production_env_overrides.describe_dotenv(image.files, variables, draft)
     _list_other_variables([use for use in variables if use not in in_commands], in_dotenv | set(image.stage.env), draft)
     describe_declared_variables(declared.variables, declared.hosts, draft)
+    workers = [text for command in draft.workers.values() for text in (command, *image.read_scripts(command).values())]
+    service_url_variables.describe_rq_worker("\n".join((start, *workers)), draft)
     service_url_variables.warn_of_redis_without_password(draft)
+    if not reads_database:
+        _name_missing_database(packages, draft)
     return draft
+
+
+def _name_missing_database(packages: frozenset[str], draft: ProjectDescription) -> None:
+    has_driver = any(package.startswith(("psycopg", "asyncpg")) for package in packages)
+    if has_driver and not any("{database." in value for value in draft.environment.values()):
+        draft.left_out.append(
+            "the address of the database, because no variable for it was found. Unless the application reads "
+            'DATABASE_URL, write its variables into [app.environment], like DB_HOST = "{database.host}".'
+        )
 
 
 def _list_image_packages(project: ProjectFiles, image: ProjectImage, draft: ProjectDescription) -> frozenset[str]:
     """The Dockerfile installs the packages, so a project need not list any.  A list that can't be read is noted."""
     lists = (path for path in project.list_paths() if re.search(r"(^|/)(requirements\.txt|pyproject\.toml)$", path))
     folders = (project.path_from_root(posixpath.dirname(path)) for path in lists)
-    for files in (project, image.files, *(ProjectFiles(project.files, folder) for folder in folders)):
+    # In a workspace, the member that has the Dockerfile lists the packages, and the root may list none.
+    member = ProjectFiles(project.files, project.path_from_root(posixpath.dirname(draft.dockerfile)))
+    first = member if member.has_file("pyproject.toml") else project
+    for files in (first, project, image.files, *(ProjectFiles(project.files, folder) for folder in folders)):
         try:
             return list_packages(files)
         except ProjectUnfit as error:
@@ -167,7 +185,7 @@ def _describe_variables(
         names = ("FLASK_SECRET_KEY", "FLASK_SQLALCHEMY_DATABASE_URI")
         variables += (EnvVariableUse(name) for name in names)
     scheme = service_url_variables.choose_url_scheme(packages, source)
-    reads_database = service_url_variables.describe_database(variables, scheme, draft)
+    reads_database = service_url_variables.describe_database(variables, scheme, source, draft)
     if _REQUIRES_TLS.search(source) or (django is not None and uses_heroku_helper(django)):
         draft.requires_tls = True
         draft.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")

@@ -2,8 +2,8 @@
 
 import ast
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
@@ -17,6 +17,8 @@ _STRICT_READER: Final = re.compile(r"(env|config|decouple\.config)(\.(?!get$)\w+
 """These raise if the variable is missing and has no default."""
 _READS_DATABASE_URL: Final = re.compile(r"dj_database_url\.config|env\.(db|db_url|dj_db_url)")
 _CONDITIONS: Final = (ast.If, ast.IfExp, ast.Try, ast.FunctionDef, ast.AsyncFunctionDef, ast.BoolOp)
+_OWN_GROUPS: Final = frozenset(("config", "conf", "app", "security", "auth", "jwt"))
+_WSGI_KEY: Final = re.compile(r"(HTTP|REQUEST|REMOTE|SERVER|CONTENT|SCRIPT)_\w+|PATH_INFO|QUERY_STRING|RAW_URI")
 _OTHER_STAGE: Final = re.compile(r"(Test|Dev(?!ice)|Local|Staging)")
 
 
@@ -40,6 +42,11 @@ class EnvVariableUse:
     def setting_name(self) -> str:
         return self.keys[-1].upper() if self.keys else ""
 
+    @property
+    def own_setting_name(self) -> str:
+        """It is empty inside another setting, such as STORAGES, which is about somebody else's service."""
+        return self.setting_name if _OWN_GROUPS.issuperset(self.keys[:-1]) else ""
+
 
 def find_variables(module: ProjectModule) -> Iterator[EnvVariableUse]:
     """Yield what the module reads, except in classes for tests or for development."""
@@ -47,11 +54,22 @@ def find_variables(module: ProjectModule) -> Iterator[EnvVariableUse]:
         return
     for node in ast.walk(module.tree):
         if isinstance(node, ast.ClassDef):
-            yield from _read_pydantic_fields(node)
+            yield from _read_pydantic_settings(module, node)
         elif name := _extract_variable_name(node):
             ancestors = module.list_ancestors(node)
-            if not any(isinstance(outer, ast.ClassDef) and _OTHER_STAGE.match(outer.name) for outer in ancestors):
+            in_other_stage = any(isinstance(at, ast.ClassDef) and _OTHER_STAGE.match(at.name) for at in ancestors)
+            if not in_other_stage and not _reads_request(name, node, ancestors):
                 yield _build_variable_use(module, name, node, ancestors)
+
+
+def _reads_request(name: str, node: ast.AST, ancestors: list[ast.AST]) -> bool:
+    """WSGI calls the table of a request `environ` too."""
+    if not _WSGI_KEY.fullmatch(name):
+        return False
+    owners = {dotted_name(inner) for inner in ast.walk(node)}
+    functions = (outer for outer in ancestors if isinstance(outer, ast.FunctionDef | ast.AsyncFunctionDef))
+    parameters = {parameter.arg for function in functions for parameter in function.args.args}
+    return "environ" in owners & parameters or any(re.search(r"\b(self|req\w*)\.environ$", owner) for owner in owners)
 
 
 def _extract_variable_name(node: ast.AST) -> str:
@@ -129,24 +147,40 @@ def _list_target_keys(target: ast.expr) -> list[str]:
     return [dotted_name(target).rpartition(".")[2]]
 
 
-def _read_pydantic_fields(kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
+def _read_pydantic_settings(module: ProjectModule, kind: ast.ClassDef) -> Iterator[EnvVariableUse]:
     """Yield the fields of a class of pydantic-settings."""
     bases = [dotted_name(base) for base in kind.bases]
     if _OTHER_STAGE.match(kind.name) or not any(base.endswith("Settings") for base in bases):
         return
-    prefix = re.search(r"env_prefix'?\s*[=:]\s*'(\w*)'", ast.unparse(kind))
+    models = {node.name: node for node in module.tree.body if isinstance(node, ast.ClassDef)}
+    code = "\n".join(map(ast.unparse, (kind, *(models[base] for base in bases if base in models))))
+    prefix = re.search(r"env_prefix'?\s*[=:]\s*'(\w*)'", code)
+    delimiter = re.search(r"env_nested_delimiter'?\s*[=:]\s*'(\w+)'", code)
+    yield from _read_fields(kind, prefix[1] if prefix else "", delimiter[1] if delimiter else "", models)
+
+
+def _read_fields(
+    kind: ast.ClassDef, prefix: str, delimiter: str, models: Mapping[str, ast.ClassDef]
+) -> Iterator[EnvVariableUse]:
+    """With a delimiter, a field that is one of the `models` has a variable for each field of that, as in DB__HOST."""
+    models = {name: model for name, model in models.items() if model is not kind}
     for statement in kind.body:
         if not isinstance(statement, ast.AnnAssign) or "ClassVar" in ast.unparse(statement.annotation):
             continue
         key = dotted_name(statement.target)
         default = statement.value
-        name = f"{prefix[1] if prefix else ''}{key}"
+        name = f"{prefix}{key}"
         if isinstance(default, ast.Call) and dotted_name(default.func).endswith("Field"):
             words = {word.arg: word.value for word in default.keywords}
             aliases = (read_constant(words.get(option)) for option in ("validation_alias", "alias", "env"))
             name = next(filter(None, aliases), name)
             default = next(iter(default.args), words.get("default") or words.get("default_factory"))
         is_required = default is None or read_constant(default) == "Ellipsis"
-        if _NAME.fullmatch(name.upper()) and key != "model_config":
+        annotation = ast.unparse(statement.annotation)
+        model = models.get(re.sub(r"^Optional\[|\]$| \| None$|'", "", annotation)) if delimiter else None
+        if model and (nested := list(_read_fields(model, name + delimiter, delimiter, models))):
+            for use in nested:
+                yield replace(use, keys=(key, *use.keys), is_required=use.is_required and is_required)
+        elif _NAME.fullmatch(name.upper()) and key != "model_config":
             text = None if is_required else read_constant(default)
-            yield EnvVariableUse(name.upper(), (key,), text, is_required, ast.unparse(statement.annotation))
+            yield EnvVariableUse(name.upper(), (key,), text, is_required, annotation)

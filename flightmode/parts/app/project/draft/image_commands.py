@@ -11,7 +11,7 @@ from flightmode.parts.app.project.draft.declarations import Declarations
 from flightmode.parts.app.project.draft.declared_processes import SERVER, Process
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
-from flightmode.parts.app.project.draft.procfile import add_worker
+from flightmode.parts.app.project.draft.procfile import add_worker, warn_of_development_server
 from flightmode.parts.app.project.draft.value_kinds import contains_secret, is_secret
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.parts.app.project.rules.dockerfile import format_command, split_words
@@ -31,7 +31,9 @@ def describe_processes(
         rivals = [other for other in carried if other.role == process.role and other.source != process.source]
         if any(other.command == process.command for other in rivals):
             continue
-        objection = f"{rivals[0].source} takes precedence" if rivals else _find_objection(project, image, process)
+        objection = _find_objection(project, image, process)
+        if rivals and not image.find_development_sign(process.command):
+            objection = f"{rivals[0].source} takes precedence"
         if process.role == "web" and (host := _find_awaited_host(image, process.command, declared.hosts)):
             draft.guesses.append(f"The command of {process.label} waits for {host}. The image's CMD runs without that.")
             process = replace(process, command="")
@@ -44,6 +46,8 @@ def describe_processes(
         if process.role == "web":
             is_the_images = process.command in ("", format_command(image.stage.cmd)) and draft.entrypoint is None
             draft.command = IMAGE_COMMAND if is_the_images else process.command
+            if process.source == "the Procfile":
+                warn_of_development_server(image.files, process.command, draft)
         elif process.role == "release":
             draft.migrate.append(process.command)
         else:
@@ -117,11 +121,16 @@ def _lacks_command(image: ProjectImage) -> bool:
     return not entrypoint or bool(is_wrapper) or bool(re.fullmatch(r"\S*(tini|dumb-init)( --)?", entrypoint))
 
 
+def format_start_command(image: ProjectImage, draft: ProjectDescription) -> str:
+    """Return the command that starts the web server, with its ENTRYPOINT."""
+    if draft.command == IMAGE_COMMAND:
+        return image.start_command
+    return f"{format_command(image.stage.entrypoint) if draft.entrypoint is None else ''} {draft.command}"
+
+
 def read_start_text(image: ProjectImage, draft: ProjectDescription) -> str:
     """Return the command that starts the web server, behind the scripts that it names."""
-    command = image.start_command
-    if draft.command != IMAGE_COMMAND:
-        command = f"{format_command(image.stage.entrypoint) if draft.entrypoint is None else ''} {draft.command}"
+    command = format_start_command(image, draft)
     return "\n".join((*image.read_scripts(command).values(), command))
 
 

@@ -5,6 +5,7 @@ from typing import Final
 
 from flightmode.model.app.image_release import IMAGE_COMMAND
 from flightmode.parts.app.project.draft.choose_dockerfile import MENTIONS_FILE, ProjectImage
+from flightmode.parts.app.project.draft.declared_processes import SERVER
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.django import (
     NOT_FOR_PRODUCTION,
@@ -14,7 +15,7 @@ from flightmode.parts.app.project.draft.django import (
     find_production_settings,
 )
 from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
-from flightmode.parts.app.project.draft.image_commands import read_start_text
+from flightmode.parts.app.project.draft.image_commands import format_start_command, read_start_text
 from flightmode.parts.app.project.draft.procfile import SCHEDULER
 from flightmode.parts.app.project.draft.python_modules import ProjectModule, find_module
 from flightmode.parts.app.project.draft.value_kinds import contains_secret
@@ -61,25 +62,62 @@ def describe_framework(
         )
     start = read_start_text(image, draft)
     _describe_static(image, start, usual, draft)
-    _warn_of_start(start, draft)
-    if not draft.migrate and (step := _find_start_migration(image, draft)):
+    _warn_of_start(image, start, draft)
+    if not draft.migrate:
+        _describe_migration(image, usual, draft)
+
+
+def _describe_migration(image: ProjectImage, usual: ProjectDescription, draft: ProjectDescription) -> None:
+    """For a project without a release step."""
+    if step := _find_start_migration(image, draft):
         draft.migrate.append(step)
-        draft.guesses.append("The image's start migrates. app.migrate does so first, so that no two machines do.")
-    elif _MIGRATES.search(start) and not draft.migrate:
-        draft.lacks_migration = (
-            "The image's start migrates, and two machines may do that at the same moment. "
-            "Write the same step into app.migrate, which runs once before them."
+        draft.guesses.append("The image's start migrates. app.migrate does so first, where it has no time limit.")
+    elif place := _quote_start_step(image, _MIGRATES, draft):
+        draft.guesses.append(
+            f"The image's start migrates: {place}. A deploy lets one machine do that first. "
+            "It must end before the web server starts, and within app.start_s: docs/how-to/images.md."
         )
-    elif usual.migrate and not draft.migrate:
+    elif usual.migrate:
         draft.lacks_migration = (
-            "The project declares no release step, so no deploy migrates the database. "
-            f'Write its command into [app], like migrate = "{" && ".join(usual.migrate)}".'
+            "The project declares no release step. Unless the application migrates by itself, "
+            f'write the command into [app], like migrate = "{" && ".join(usual.migrate)}".'
         )
-    elif not draft.migrate:
+        if _keeps_arguments(image, draft):
+            draft.lacks_migration += (
+                " The ENTRYPOINT seems not to run its arguments. So also write entrypoint = [] into [app.image], "
+                "and begin app.command with that ENTRYPOINT."
+            )
+    else:
         draft.guesses.append("Left to you: app.migrate, if the application has migrations.")
 
 
-def _warn_of_start(start: str, draft: ProjectDescription) -> None:
+def _quote_start_step(image: ProjectImage, pattern: re.Pattern[str], draft: ProjectDescription) -> str:
+    """Return the first step of the start that matches, with its file in the image, or an empty text."""
+    command = format_start_command(image, draft)
+    for place, text in {"its command": command, **image.read_scripts(command)}.items():
+        for step in map(str.strip, re.split(r"\n|&&|;", text)):
+            if pattern.search(step) and not MENTIONS_FILE.match(step):
+                return f"a step in {place}" if contains_secret(step) else f"`{step}` in {place}"
+    return ""
+
+
+def _keeps_arguments(image: ProjectImage, draft: ProjectDescription) -> bool:
+    """Whether the ENTRYPOINT uses a command in another way than to run it, such as for the server's options."""
+    if draft.entrypoint is not None:
+        return False
+    script = _read_first_script(image, format_command(image.stage.entrypoint))
+    is_server = "\n" not in script and SERVER.search(f"{script} ")
+    return bool(is_server or re.search(r"\$\{?[@*#1]", script)) and not _RUNS_ARGUMENTS.search(script)
+
+
+def _read_first_script(image: ProjectImage, command: str) -> str:
+    """Return the script with which a command begins, or else the command."""
+    line = format_command(tuple(split_words(command))) if re.match(r"\S*sh -c ", command) else command
+    first_word = re.sub(r"^(\S*/)?(ba)?sh ", "", line).partition(" ")[0]
+    return image.read_scripts(line).get(first_word, line)
+
+
+def _warn_of_start(image: ProjectImage, start: str, draft: ProjectDescription) -> None:
     """Name what works only behind Compose's proxy, or on one machine."""
     if (listens := _SPEAKS_NO_HTTP.search(start)) and not re.search(r"\b(nginx|caddy)\b", start):
         draft.start_gaps.append(
@@ -87,10 +125,11 @@ def _warn_of_start(start: str, draft: ProjectDescription) -> None:
             "Use `--http-socket :$PORT` for uWSGI, or `--bind :$PORT` for gunicorn."
         )
     # A script that a declared scheduler also runs chooses one program by its arguments.
-    if not draft.run_once and SCHEDULER.search(MENTIONS_FILE.sub("", start)):
+    if not draft.run_once and (place := _quote_start_step(image, SCHEDULER, draft)):
         draft.start_gaps.append(
-            "The image's start seems to run a scheduler, so each machine would send every scheduled task. "
-            "Move the scheduler from there to [app.workers], and list it in app.run_once."
+            f"The image's start seems to run a scheduler, so each machine would send every scheduled task: {place}. "
+            "No setting prevents that. Remove the scheduler there, and commit. "
+            "Then add it to [app.workers], and list it in app.run_once."
         )
 
 
@@ -98,16 +137,10 @@ def _find_start_migration(image: ProjectImage, draft: ProjectDescription) -> str
     """Return the migration of the ENTRYPOINT or of the web command, if it works as a command of its own."""
     entrypoint = format_command(image.stage.entrypoint) if draft.entrypoint is None else ""
     web = format_command(image.stage.cmd) if draft.command == IMAGE_COMMAND else draft.command
-    for command in (entrypoint, web):
-        line = format_command(tuple(split_words(command))) if re.match(r"\S*sh -c ", command) else command
-        first_word = re.sub(r"^(\S*/)?(ba)?sh ", "", line).partition(" ")[0]
-        script = image.read_scripts(line).get(first_word, line)
-        if command == entrypoint and re.search(r"\$\{?[@*#1]", script) and not _RUNS_ARGUMENTS.search(script):
-            # app.migrate would pass through this ENTRYPOINT, which may take it for the server's options.
-            return ""
-        if step := _find_plain_migration(script):
-            return step
-    return ""
+    if _keeps_arguments(image, draft):
+        return ""
+    steps = (_find_plain_migration(_read_first_script(image, command)) for command in (entrypoint, web))
+    return next(filter(None, steps), "")
 
 
 def _find_plain_migration(script: str) -> str:

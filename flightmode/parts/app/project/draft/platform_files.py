@@ -153,6 +153,8 @@ def _describe_unread_compose_files(folder: ProjectFiles, way: str, draft: Projec
     """`way` leads from the project's directory to the folder."""
     production = compose_files.list_production_files(folder)
     compose = {*compose_files.list_command_files(folder), *production, *production.values()}
+    if not production:
+        compose.update(compose_files.list_postgres_files(folder))
     if not production and (usual := compose_files.find_usual_file(folder)):
         compose.update((usual, compose_files.find_override_file(folder, usual)))
     reader = compose_files.ComposeReader(folder)

@@ -19,7 +19,7 @@ _FOR_DEVELOPMENT: Final = re.compile(r"\brunserver|\bflask\b.* run\b|\bfastapi d
 _RUNNER: Final = re.compile(r"(?<![\w/-])(?:poetry|pipenv|pdm|uv) run (?:--(?:frozen|no-\w+) )*")
 _BUILDPACK: Final = re.compile(r"(?:\./)?(bin/start-[\w-]+) ")
 _SCHEDULER_NAME: Final = re.compile(r"clock|beat|schedul|cron")
-SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
+SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|taskiq scheduler|rqscheduler|runapscheduler")
 _SCRIPT: Final = re.compile(r"(?:(?:/usr)?(?:/bin/)?(?:ba)?sh +)?([\w.][\w./-]*)")
 _NEEDS_PATH: Final = re.compile(r"\bpython[\d.]* (-u )?\w\S*/\S+\.py|\b(alembic|django-admin) ")
 _BINDS: Final = {
@@ -50,13 +50,32 @@ def describe_procfile(project: ProjectFiles, draft: ProjectDescription) -> None:
         release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
         draft.migrate.append(release)
     web = _extract_release_steps(_inline_start_script(project, processes.pop("web", ""), draft), draft)
-    if _FOR_DEVELOPMENT.search(web):
-        draft.guesses.append("Its web command starts a server for development, so it is not used.")
+    if sign := _FOR_DEVELOPMENT.search(web):
+        draft.left_out.append(f"the process web of the Procfile, because it is for development: `{sign[0]}`.")
     elif web:
         draft.command = bind_to_localhost(web)
+        warn_of_development_server(project, web, draft)
     for name, command in processes.items():
         add_worker(draft, name, command)
     _add_heroku_variables("\n".join([web, *draft.migrate, *processes.values()]), draft)
+
+
+def warn_of_development_server(files: ProjectFiles, web: str, draft: ProjectDescription) -> None:
+    """For a web command that is kept.  A file that also names a server for production may choose between them."""
+    texts = {"the command": web}
+    for path in filter(files.has_file, re.findall(r"[\w./-]+", web)):
+        text = files.files[files.path_from_root(path)].decode(errors="replace")
+        texts[path] = re.sub(r"(?m)^\s*#.*", "", text)
+    if re.search(rf"\b({'|'.join(_BINDS)}|uwsgi|waitress)\b(?! dev)", "\n".join(texts.values())):
+        return
+    for place, text in texts.items():
+        in_python = re.search(r"\bapp\w*\.run\(", text) if "flask" in text.lower() else None
+        if sign := in_python if place.endswith(".py") else _FOR_DEVELOPMENT.search(text):
+            draft.start_gaps.append(
+                f"The Procfile starts a server for development: {place} has `{sign[0]}`. "
+                "Write one for production, such as gunicorn, into app.command."
+            )
+            return
 
 
 def describe_declared_server(project: ProjectFiles, draft: ProjectDescription) -> None:

@@ -9,9 +9,11 @@ from typing import Any, Final
 from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.draft.compose_files import (
     find_override_file,
+    find_usual_beside,
     find_usual_file,
     is_for_production,
     list_folders_above,
+    list_postgres_files,
     list_production_files,
     locate,
     merge_settings,
@@ -151,7 +153,18 @@ def _read_production_files(project: ProjectFiles) -> list[ComposeProject]:
 
 
 def _read_usual_file(project: ProjectFiles) -> list[ComposeProject]:
-    return [_read_usual(project, path)] if (path := find_usual_file(project)) else []
+    """The cluster runs PostgreSQL, so a file that is named for it takes the place of a usual one without it."""
+    usual = [_read_usual(project, path)] if (path := find_usual_file(project)) else []
+    if any(service.kind == "database" for composed in usual for service in composed.services):
+        return usual
+    for path in list_postgres_files(project):
+        composed = _read_for_production(project, path, find_usual_beside(project, path))
+        # It may hold only the database and its tools, for an application that runs outside Compose.
+        names = {"app", "web", *(service.name for each in usual for service in each.services)}
+        has_application = any(not each.kind and (each.dockerfile or each.name in names) for each in composed.services)
+        if has_application and any(service.kind == "database" for service in composed.services):
+            return [replace(composed, development_sign=_find_development_sign(composed.services))]
+    return usual
 
 
 def _move_above(composed: ComposeProject, way: str, directory: str) -> ComposeProject:

@@ -30,9 +30,7 @@ def set_production_variables(variables: Sequence[EnvVariableUse], source: str, d
     for variable in variables:
         if variable.name in draft.environment or variable.name in draft.generated:
             continue
-        # Inside another setting, such as STORAGES, it is the key of somebody else's service.
-        is_own = variable.setting_name == "SECRET_KEY" and variable.keys[:-1] in ((), ("config",), ("conf",))
-        if _RANDOM.fullmatch(variable.name) or is_own:
+        if _RANDOM.fullmatch(variable.name) or variable.own_setting_name in ("SECRET_KEY", "JWT_SECRET_KEY"):
             is_unset = not (variable.default or variable.is_required or variable.is_declared)
             is_spare = draft.dockerfile and is_unset and variable.name.endswith("PASSWORD")
             if not is_spare and not variable.name.endswith(("_FILE", "_PATH")):

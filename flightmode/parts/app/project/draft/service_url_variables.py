@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from flightmode.model.app.app_environment_placeholders import list_general_cache_variables
@@ -11,7 +11,7 @@ from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.env_variables import EnvVariableUse
 
 _OTHER_DATABASE: Final = re.compile(r"TEST|DEV_|REPLICA|MYSQL|MARIA|MONGO|INFLUX|REDIS|SQLITE|LEGACY")
-_DATABASE: Final = r"(?:\w+_)?(?:DB|DATABASE|POSTGRES|POSTGRESQL|PG|SQL|RDS|SQLALCHEMY)_?"
+_DATABASE: Final = r"(?:\w+_)?(?:DB|DATABASE|POSTGRES|POSTGRESQL|PG|SQL|RDS|SQLALCHEMY)_{0,2}"
 _MAIN: Final = re.compile(r"(DJANGO_|FLASK_|APP_|PROD_)?(DB|DATABASE|POSTGRES|PG|SQL|RDS)")
 _PARTS: Final = {
     "host": "HOST|HOSTNAME|SERVER",
@@ -24,15 +24,17 @@ _QUEUES: Final = frozenset(("celery", "rq", "django-rq", "dramatiq", "huey", "ar
 _RESULTS_IN_REDIS: Final = re.compile(
     r"""(?i:backend)["'\]]*\s*[=:]\s*["']redis://|(?i:result_backend)["'\]]*\s*[=:].*REDIS_UR"""
 )
+_RQ_WITHOUT_ADDRESS: Final = re.compile(r"(?<!\.py )\brq ?worker\b(?!.* (-u|--url|-c|--config)\b)")
 _QUEUE_SETTING: Final = re.compile(r"(BROKER(_URL)?|RESULT_BACKEND)$")
 _HAS_CACHE: Final = re.compile(r"RedisCache|django_redis|CACHE_REDIS_|RedisBackend")
 _URL_WITHOUT_DATABASE: Final = "redis://:{cache.password}@{cache.host}:{cache.port}"
 _OWN: Final = r"(DJANGO_|FLASK_|APP_)?"
+_ALLOWED_HOSTS: Final = r"(ALLOWED|TRUSTED)_HOSTS?"
 _SITE_URL: Final = rf"{_OWN}((SITE|BASE|PUBLIC|ROOT|APP|FRONTEND|SERVER)_URL|SITE_ROOT)"
 _SITE_NAME: Final = rf"{_OWN}((SITE_|PRIMARY_)?DOMAIN(_NAME)?|PRIMARY_HOST)"
 
 
-def describe_database(variables: Sequence[EnvVariableUse], scheme: str, draft: ProjectDescription) -> bool:
+def describe_database(variables: Sequence[EnvVariableUse], scheme: str, source: str, draft: ProjectDescription) -> bool:
     """Point the variables at PostgreSQL.  Returns whether the project reads its address at all."""
     main_variables = _filter_main_database(variables)
     url = "{database.url}" if scheme == "postgresql" else f"{scheme}://{{database.location}}"
@@ -43,7 +45,7 @@ def describe_database(variables: Sequence[EnvVariableUse], scheme: str, draft: P
         values |= parts if "{database.port}" in parts.values() else parts | {"PGPORT": "{database.port}"}
     if not values:
         return False
-    values |= {use.name: engine for use in main_variables if (engine := _choose_engine(use))}
+    values |= {use.name: engine for use in main_variables if (engine := _choose_engine(use, source, draft))}
     if values.get("DATABASE_URL") == "{database.url}":
         del values["DATABASE_URL"]
     draft.environment |= values
@@ -81,16 +83,25 @@ def _classify_url_part(variable: EnvVariableUse) -> str:
     return next(fitting, "")
 
 
-def _choose_engine(variable: EnvVariableUse) -> str:
+def _choose_engine(variable: EnvVariableUse, source: str, draft: ProjectDescription) -> str:
     """Only a variable that is named for the kind of the database gets one."""
     if not re.fullmatch(rf"DB|DATABASE|{_DATABASE}(ENGINE|BACKEND|TYPE)", variable.name):
         return ""
     if spelled := re.search(r"(?:==|in) \W*'([\w.]*postgres\w*)'", variable.code):
         return spelled[1]
-    if "ENGINE" not in variable.name + variable.setting_name or "postg" in (variable.default or ""):
+    if "postg" in (variable.default or ""):
         return ""
-    is_short = variable.default is not None and "." not in variable.default
-    return "postgresql" if is_short else "django.db.backends.postgresql"
+    holder = re.escape(variable.keys[0] if len(variable.keys) == 1 else variable.name)
+    if spelled := re.search(rf"""\b{holder}(?:\.\w+\(\))* +(?:==|!=|in) [^\n:]*?["']([\w.]*postgres\w*)["']""", source):
+        return spelled[1]
+    if "ENGINE" not in variable.name + variable.setting_name:
+        return ""
+    if variable.default is None or "." in variable.default:
+        return "django.db.backends.postgresql"
+    if re.search(r"""django\.db\.backends\.["'{%]""", source):
+        return "postgresql"
+    draft.left_out.append(f"the value of {variable.name} that chooses PostgreSQL. Write it into [app.environment].")
+    return ""
 
 
 def choose_url_scheme(packages: frozenset[str], source: str) -> str:
@@ -210,6 +221,12 @@ def _use_redis(
         )
 
 
+def describe_rq_worker(commands: str, draft: ProjectDescription) -> None:
+    """RQ's own command reads none of the project's variables, and would look for Redis on localhost."""
+    if draft.uses_redis and _RQ_WITHOUT_ADDRESS.search(commands) and "RQ_REDIS_URL" not in draft.needed:
+        draft.environment.setdefault("RQ_REDIS_URL", _choose_rq_url(draft.environment))
+
+
 def warn_of_redis_without_password(draft: ProjectDescription) -> None:
     """Compose's Redis mostly has no password, so a project may read only its host."""
     in_redis = {name: text for name, text in draft.environment.items() if re.search(r"\{(queue|cache)\.", text)}
@@ -250,18 +267,17 @@ def _classify_redis_part(name: str) -> str:
     return "" if re.search("TLS|SSL|TEST|SENTINEL", name) else next(fitting, "")
 
 
-def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], draft: ProjectDescription) -> None:
+def describe_site(variables: Sequence[EnvVariableUse], domains: Sequence[str], draft: ProjectDescription) -> None:
     """Tell the application its own names.  In an image, a variable that is optional and unset stays so."""
     origins = [f"https://{domain}" for domain in domains]
     host = min(domains, key=is_wildcard, default="").removeprefix("*.")
+    _describe_allowed_hosts(variables if domains else (), domains, draft)
     for variable in variables if domains else ():
         names = f"{variable.name} {variable.setting_name}"
         is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", variable.default or "")
         is_wanted = not draft.dockerfile or bool(variable.default) or variable.is_required or variable.is_declared
         is_declared_url = variable.is_declared and (variable.default or "").startswith("http")
-        if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in variable.name:
-            draft.environment[variable.name] = _format_list_value(variable, [domain.lstrip("*") for domain in domains])
-        elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
+        if re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
             draft.environment[variable.name] = _format_list_value(variable, origins)
         elif not is_wanted:
             continue
@@ -277,6 +293,29 @@ def describe_site(variables: Iterable[EnvVariableUse], domains: Sequence[str], d
             variable.name == "SERVER_NAME" and "localhost" in variable.code
         ):
             draft.environment[variable.name] = f"https://{host}" if is_local or is_declared_url else host
+
+
+def _describe_allowed_hosts(
+    variables: Sequence[EnvVariableUse], domains: Sequence[str], draft: ProjectDescription
+) -> None:
+    """A name such as WEBHOOK_ALLOWED_HOSTS may list the hosts that the application may call, so it gets no domain."""
+    lists = [
+        use
+        for use in variables
+        if re.search(rf"{_ALLOWED_HOSTS}\b", f"{use.name} {use.setting_name}") and "HEROKU" not in use.name
+    ]
+    own = [
+        use
+        for use in lists
+        if re.fullmatch(_OWN + _ALLOWED_HOSTS, use.name) or re.fullmatch(_ALLOWED_HOSTS, use.own_setting_name)
+    ]
+    for use in own:
+        draft.environment[use.name] = _format_list_value(use, [domain.lstrip("*") for domain in domains])
+    if lists and not own:
+        draft.left_out.append(
+            f"your domains in {', '.join(sorted({use.name for use in lists}))}. If that lists the site's own names, "
+            "and not hosts that it may call, set it in [app.environment]."
+        )
 
 
 def _format_list_value(variable: EnvVariableUse, items: Sequence[str]) -> str:

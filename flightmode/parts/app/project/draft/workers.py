@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterator
+from typing import Final
 
 from flightmode.parts.app.project.draft import platform_files
 from flightmode.parts.app.project.draft.description import ProjectDescription
@@ -11,6 +12,13 @@ from flightmode.parts.app.project.draft.procfile import add_worker
 from flightmode.parts.app.project.draft.python_modules import ProjectModule, dotted_module_name, is_script_or_migration
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.shell_template import sh
+
+_QUEUES: Final = frozenset(
+    ("celery", "rq", "django-rq", "dramatiq", "huey", "arq", "taskiq", "procrastinate", "django-q2", "saq")
+)
+_STARTS_WORKER: Final = re.compile(
+    r"\b(celery|taskiq|procrastinate)\b.* worker\b|\b(rq ?worker|dramatiq|run_huey|huey_consumer|arq|qcluster|saq)\b"
+)
 
 
 def describe_workers(
@@ -44,9 +52,11 @@ def warn_of_unstarted_work(
 
     `start` is the text of an image's start script, which may start the worker itself.
     """
-    has_worker = draft.workers or re.search(r"\bcelery\b.* worker\b|\b(rq ?worker|dramatiq|run_huey|arq)\b", start)
-    if not has_worker and packages & {"celery", "rq", "django-rq", "dramatiq", "huey", "arq"}:
-        draft.lacks_worker = "The project has a task queue. Add its worker to [app.workers]."
+    if (queues := sorted(packages & _QUEUES)) and not draft.workers and not _STARTS_WORKER.search(start):
+        draft.lacks_worker = (
+            f"The project has a task queue: {', '.join(queues)}. Add its worker to [app.workers]. "
+            "If it has a scheduler, add that too, and list it in app.run_once."
+        )
     named = [
         path for path in project.list_paths() if re.search(r"[./](timer|cron|crontab)$|/cron\.(d/|yaml)", f"/{path}")
     ]

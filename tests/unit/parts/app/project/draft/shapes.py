@@ -2,10 +2,15 @@
 
 from collections.abc import Mapping
 
-from flightmode.parts.app.project.draft.describe_project import describe_project
+from flightmode.parts.app.project.draft.choose_dockerfile import choose_dockerfile
+from flightmode.parts.app.project.draft.describe_project import describe_image, describe_project
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 
+BASE = "FROM python\nWORKDIR /app\nCOPY . .\n"
+SERVES = f'{BASE}CMD ["serve"]\n'
+WEB = "services:\n  web:\n    build: .\n"
+STORES = "  pg: {image: 'postgres:18'}\n  kv: {image: 'valkey/valkey:9'}\n  find: {image: opensearch}\n"
 DJANGO = {
     "requirements.txt": "Django==5.2\npsycopg==3.2\n",
     "manage.py": 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "site_.settings")',
@@ -75,3 +80,16 @@ engine = create_async_engine(Settings().DATABASE_URL)
 def describe(files: Mapping[str, str], directory: str = ".") -> ProjectDescription:
     project = ProjectFiles({path: text.encode() for path, text in files.items()}, directory)
     return describe_project(project, ("a.test", "b.test"))
+
+
+def draft_image(files: Mapping[str, str]) -> ProjectDescription:
+    project = ProjectFiles({path: text.encode() for path, text in {"Dockerfile": SERVES, **files}.items()})
+    image, reasons = choose_dockerfile(project)
+    assert image, reasons
+    draft = describe_image(project, image, {}, ("a.test",))
+    assert not draft.unreadable
+    return draft
+
+
+def said(draft: ProjectDescription) -> str:
+    return "\n".join((*draft.left_out, *draft.gaps, *draft.start_gaps))

@@ -1,33 +1,20 @@
 """What a project declares is carried over or named as left out, and an image gets no command that nobody declares."""
 
 import json
-from collections.abc import Mapping
 
 import pytest
 
-from flightmode.parts.app.project.draft.choose_dockerfile import choose_dockerfile
-from flightmode.parts.app.project.draft.describe_project import describe_image
-from flightmode.parts.app.project.draft.description import ProjectDescription
-from flightmode.parts.app.project.rules.committed_files import ProjectFiles
-from tests.unit.parts.app.project.draft.shapes import DJANGO, FLASK, describe
-
-BASE = "FROM python\nWORKDIR /app\nCOPY . .\n"
-SERVES = f'{BASE}CMD ["serve"]\n'
-WEB = "services:\n  web:\n    build: .\n"
-STORES = "  pg: {image: 'postgres:18'}\n  kv: {image: 'valkey/valkey:9'}\n  find: {image: opensearch}\n"
-
-
-def draft_image(files: Mapping[str, str]) -> ProjectDescription:
-    project = ProjectFiles({path: text.encode() for path, text in {"Dockerfile": SERVES, **files}.items()})
-    image, reasons = choose_dockerfile(project)
-    assert image, reasons
-    draft = describe_image(project, image, {}, ("a.test",))
-    assert not draft.unreadable
-    return draft
-
-
-def said(draft: ProjectDescription) -> str:
-    return "\n".join((*draft.left_out, *draft.gaps, *draft.start_gaps))
+from tests.unit.parts.app.project.draft.shapes import (
+    BASE,
+    DJANGO,
+    FLASK,
+    SERVES,
+    STORES,
+    WEB,
+    describe,
+    draft_image,
+    said,
+)
 
 
 def test_a_start_script_runs_as_written() -> None:
@@ -59,7 +46,8 @@ def test_a_starts_migration_is_copied_only_if_it_works_alone(start: str, script:
     files = {"Dockerfile": f"{BASE}{start}", "go.sh": script.format("./manage.py migrate")}
     draft = draft_image(DJANGO | files)
     assert draft.migrate == ["./manage.py migrate"] * is_copied
-    assert ("start migrates" in draft.lacks_migration) != is_copied
+    assert draft.lacks_migration == ""
+    assert any("./manage.py migrate` in " in guess for guess in draft.guesses) != is_copied
 
 
 def test_static_files_that_the_start_collects_are_served() -> None:
@@ -504,7 +492,8 @@ def test_the_programs_of_supervisord_count_as_the_start() -> None:
     }
     draft = draft_image(DJANGO | files)
     assert (draft.build, draft.port) == (["./manage.py collectstatic --noinput"], 7000)
-    assert "each machine would send every scheduled task" in said(draft)
+    assert "each machine would send every scheduled task: `celery -A a beat` in /etc/run.conf" in said(draft)
+    assert "Remove the scheduler there, and commit" in said(draft)
 
 
 @pytest.mark.parametrize(
@@ -525,3 +514,70 @@ def test_a_process_of_the_procfile_whose_file_is_elsewhere_in_the_image_is_named
     files = {"Dockerfile": SERVES.replace("COPY . .", "COPY back ."), "back/up.py": "", "back/a": "", "a": ""}
     draft = draft_image(files | {"Procfile": "release: python back/up.py"})
     assert (draft.migrate, "has no back/up.py" in said(draft)) == ([], True)
+
+
+@pytest.mark.parametrize("path", ["compose.postgres.yaml", "docker/docker-compose-psql.yml"])
+def test_a_file_for_postgresql_precedes_one_without_it(path: str) -> None:
+    app = "services:\n  app: {image: hats, environment: [%s], volumes: ['a:/kept']}\n"
+    files = {"compose.yaml": app % "SIZE=1", path: app % "SIZE=2, 'BUS=redis://kv'" + STORES}
+    draft = draft_image(files)
+    assert (draft.environment, f"volume /kept of {path}" in said(draft)) == ({"SIZE": "2", "BUS": "{queue.url}"}, True)
+    draft = draft_image(files | {"compose.yaml": app % "SIZE=1" + STORES})
+    assert (draft.environment, f"{path}. The draft follows compose.yaml" in said(draft)) == ({"SIZE": "1"}, True)
+
+
+def test_each_compose_file_that_is_not_read_is_named() -> None:
+    others = {"docker/compose-full.yml": WEB, "ops/compose.yaml": WEB, "compose.pg.yaml": f"services:\n{STORES}"}
+    (named,) = draft_image(others | {"compose.test.yaml": WEB, ".devcontainer/compose.yaml": WEB}).left_out
+    assert named.startswith("compose.pg.yaml, docker/compose-full.yml, ops/compose.yaml. ")
+    read = {"compose.yaml": f"include: [compose.a.yaml]\n{WEB}", "compose.a.yaml": WEB, "compose.override.yml": WEB}
+    assert not draft_image(read).left_out
+
+
+def test_a_volume_is_not_taken_for_uploads() -> None:
+    (named,) = draft_image({"compose.yaml": f"{WEB}    volumes: ['css:/app/collected']"}).left_out
+    assert ("Static files need no volume" in named, "If it holds uploads" in named) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("worker", "expected"),
+    [
+        ("rq worker mail", "{queue.url}"),
+        ("./work.sh", "{queue.url}"),
+        ("rq worker -c conf mail", None),
+        ("python conf.py rqworker", None),
+    ],
+)
+def test_rqs_own_command_gets_the_address_of_the_queue(worker: str, expected: str | None) -> None:
+    files = {"requirements.txt": "rq", "conf.py": 'R = os.getenv("REDIS_URL", "redis://")', "work.sh": "exec rq worker"}
+    draft = draft_image(files | {"Procfile": f"worker: {worker}"})
+    assert (draft.workers, draft.environment.get("RQ_REDIS_URL")) == ({"worker": worker}, expected)
+
+
+@pytest.mark.parametrize("queue", ["taskiq", "procrastinate"])
+def test_a_queue_without_a_worker_is_named(queue: str) -> None:
+    files = {
+        "pyproject.toml": '[project]\nname = "all"\n[tool.uv.workspace]\nmembers = ["api"]',
+        "api/pyproject.toml": f'[project]\nname = "hats"\ndependencies = ["{queue}"]',
+        "Dockerfile": "FROM python",
+        "api/Dockerfile": 'FROM python\nCOPY api/ /app\nCMD ["serve"]',
+    }
+    draft = draft_image(files)
+    assert (draft.dockerfile, queue in draft.lacks_worker) == ("api/Dockerfile", True)
+    starts = f"FROM python\nCOPY api/ /app\nCMD {queue} worker a:b & serve"
+    assert not draft_image(files | {"api/Dockerfile": starts}).lacks_worker
+
+
+@pytest.mark.parametrize(
+    ("entrypoint", "script", "is_named"),
+    [("./go.sh", 'exec gunicorn a "$@"', True), ("gunicorn", "", True), ("./go.sh", 'prepare\nexec "$@"', False)],
+)
+def test_a_suggested_migration_passes_the_entrypoint(entrypoint: str, script: str, is_named: bool) -> None:
+    draft = draft_image(DJANGO | {"Dockerfile": f'{SERVES}ENTRYPOINT ["{entrypoint}"]', "go.sh": script})
+    assert ("migrate = " in draft.lacks_migration, "entrypoint = []" in draft.lacks_migration) == (True, is_named)
+
+
+def test_a_quoted_step_of_the_start_shows_no_secret() -> None:
+    script = "cd a\nAPI_KEY=hunter2 ./manage.py migrate\nAPI_KEY=hunter2 celery beat &\nserve"
+    draft = draft_image({"Dockerfile": f"{BASE}CMD ./go.sh", "go.sh": script})
+    assert ("a step in ./go.sh" in said(draft), "hunter2" in repr(draft)) == (True, False)

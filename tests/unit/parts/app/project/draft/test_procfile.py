@@ -7,7 +7,7 @@ import pytest
 from flightmode.errors import ProjectUnfit
 from flightmode.parts.app.project.draft.procfile import read_procfile
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
-from tests.unit.parts.app.project.draft.shapes import FLASK, describe
+from tests.unit.parts.app.project.draft.shapes import BASE, FLASK, describe, draft_image, said
 
 BIND = "--bind 127.0.0.1:$PORT"
 
@@ -40,7 +40,27 @@ def test_the_server_listens_only_for_the_entry(web: str, command: str) -> None:
 
 
 def test_a_server_for_development_is_replaced() -> None:
-    assert describe({**FLASK, "Procfile": "web: flask run"}).command.startswith("gunicorn ")
+    draft = describe({**FLASK, "Procfile": "web: flask run"})
+    assert (draft.command.startswith("gunicorn "), "it is for development: `flask run`" in said(draft)) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("web", "text", "is_named"),
+    [
+        ("python go.py", "from flask import Flask\napp.run(port=port)", True),
+        ("bash go.sh", "cd hats\nflask run", True),
+        ("gunicorn go:app -c go.py", "from flask import Flask\napp.run()", False),
+        ("python go.py", "import flask, waitress\napp.run() if debug else waitress.serve(app)", False),
+    ],
+)
+def test_a_server_for_development_that_is_kept_is_named(web: str, text: str, is_named: bool) -> None:
+    files = FLASK | {"Procfile": f"web: {web}", web.split()[-1]: text}
+    for draft in (describe(files), draft_image(files | {"Dockerfile": BASE})):
+        assert (draft.command.startswith(web), "a server for development" in said(draft)) == (True, is_named)
+
+
+def test_an_image_names_the_procfiles_server_for_development() -> None:
+    assert "a server for development" in said(draft_image(FLASK | {"Dockerfile": BASE, "Procfile": "web: flask run"}))
 
 
 def test_migrations_run_once_and_so_do_schedulers() -> None:
