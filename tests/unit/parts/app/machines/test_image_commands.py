@@ -29,6 +29,7 @@ _EXECUTE = """import json, pathlib, signal, sys, tempfile
 sys.path.append(sys.argv[2])
 import run_image
 mode, asked, image, variables, run_image.ENTRYPOINT_S = json.loads(sys.argv[1])
+run_image._COMPLAIN_S = min(run_image._COMPLAIN_S, run_image.ENTRYPOINT_S)
 with tempfile.TemporaryDirectory() as run_image._SHARED:
     run_image._TIED = ()
     start = run_image.plan_start(mode, asked, image, variables, "/bin/bash", is_job="FLIGHTMODE_JOB" in variables)
@@ -225,6 +226,18 @@ def test_a_worker_is_not_healthy_until_its_entrypoint_has_started_it(tmp_path: P
         worker.stdin.write(b"go\n")
         until_blocking(lambda: not health_check._find_unstarted_command(units)[0], "the watcher ends")
         assert worker.poll() is None
+
+
+def test_a_swallowed_worker_stays_unhealthy_after_the_complaint(tmp_path: Path) -> None:
+    image = {"entrypoint": write_entrypoint(tmp_path, 'case $1 in sh) exec "$@" ;; *) exec head -n 1 ;; esac')}
+    arguments = list_arguments(image, "command", "true", within_s=0)
+    with subprocess.Popen(arguments, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as worker:
+        assert worker.stderr is not None
+        assert b"ENTRYPOINT has not started" in worker.stderr.readline()
+        status = Path(f"/proc/{worker.pid}/status")
+        until_blocking(lambda: "State:\tS" in status.read_text(), "it waits again")
+        assert f"Name:\t{run_image.WATCHER_NAME}\n" in status.read_text()
+    assert worker.returncode == 127
 
 
 @pytest.mark.parametrize("cmd", ["", "--workers 2", "shop.wsgi"])

@@ -26,6 +26,17 @@ def test_crashes_count_until_a_restart_that_was_asked_for(tmp_path: Path) -> Non
         assert machine.read_states() == ["waiting", state]
 
 
+def test_recording_an_exit_follows_no_link_that_a_container_has_left(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    outside = machine.write("/outside", "private\n")
+    runtime_dir = tmp_path / f"run/{app_report.RUNTIME}/flightmode-worker-mail"
+    for name in ("draft", app_report.EXITS):
+        (runtime_dir / name).symlink_to(outside)
+    machine.start("mail", "ended", SERVICE_RESULT="exit-code", EXIT_STATUS="1").wait()
+    assert outside.read_text() == "private\n"
+    assert (runtime_dir / app_report.EXITS).read_text().split()[1:] == ["exit-code", "1"]
+
+
 def test_a_worker_that_is_gone_or_suspended_is_stopped(tmp_path: Path) -> None:
     machine = FakeRoot(tmp_path)
     machine.write("/proc/10/stat", "10 (a) T" + " 0" * 30)
