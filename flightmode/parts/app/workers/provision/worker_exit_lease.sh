@@ -7,6 +7,13 @@
 # Made by `flightmode provision`.  Usage: worker stopping | ended | once NAME COMMAND
 # It sets no variable for the worker, and trusts no PATH: the environment is the application's.
 
+## A container may put a link in the file's place at any moment.  With -C, the shell writes through none.
+create_marker() (
+    /bin/rm -f "$RUNTIME_DIRECTORY/$1"
+    set -C
+    : > "$RUNTIME_DIRECTORY/$1"
+)
+
 record_exit() {
     cd "$RUNTIME_DIRECTORY" || return
     ## A container may have left links here, which would lead out of it.
@@ -42,7 +49,7 @@ wait_for_lease() (
         /bin/rm -f "$RUNTIME_DIRECTORY"/celerybeat-schedule*
         /bin/sleep 2
     done
-    : > "$RUNTIME_DIRECTORY/@running:raw@"
+    create_marker @running@
 )
 
 # When the guard ends or hangs, systemd's watchdog kills all processes of the unit.
@@ -52,12 +59,12 @@ guard_lease() {
         /bin/sleep 2
     done
     echo "flightmode: this machine's lease has ended, so the worker $1 stops here"
-    : > "$RUNTIME_DIRECTORY/intended"
+    create_marker intended
     kill $$
 }
 
 case $1 in
-stopping) [ -z "$MAINPID" ] || : > "$RUNTIME_DIRECTORY/intended" ;;
+stopping) [ -z "$MAINPID" ] || create_marker intended ;;
 ended) record_exit ;;
 once)
     wait_for_lease "$2" || exit

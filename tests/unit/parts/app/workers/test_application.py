@@ -30,6 +30,9 @@ def test_recording_an_exit_follows_no_link_that_a_container_has_left(tmp_path: P
     machine = FakeRoot(tmp_path)
     outside = machine.write("/outside", "private\n")
     runtime_dir = tmp_path / f"run/{app_report.RUNTIME}/flightmode-worker-mail"
+    (runtime_dir / "intended").symlink_to(outside)
+    machine.start("mail", "stopping", MAINPID="11").wait()
+    (runtime_dir / "intended").unlink()
     for name in ("draft", app_report.EXITS):
         (runtime_dir / name).symlink_to(outside)
     machine.start("mail", "ended", SERVICE_RESULT="exit-code", EXIT_STATUS="1").wait()
