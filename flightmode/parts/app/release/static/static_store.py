@@ -117,7 +117,7 @@ def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:
                 while block := source.read(2**20):
                     hashed.update(block)
                 digests.append(digest := hashed.hexdigest())
-                if not (store / "objects" / digest).exists():
+                if not (store / "objects" / digest).exists() and not Path(room, digest).exists():
                     room_bytes -= source.tell()
                     if room_bytes < 0:
                         sys.exit("the static files would take more than half of the disk's free space")

@@ -206,6 +206,9 @@ def test_links_that_multiply_the_urls_are_refused(tmp_path: Path, monkeypatch: p
 
 def test_a_release_leaves_half_of_the_free_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=10))
+    (tmp_path / "objects").mkdir()
+    write_files(tmp_path, {"twins/files/a": "same", "twins/files/b": "same"})
+    assert len(collect_release(tmp_path, tmp_path / "twins", PROJECT_LINK, {"/s/": "files"})["files"]) == 2
     write_files(tmp_path, {"release/files/a": "four", "release/files/b": "more"})
     with pytest.raises(SystemExit, match="more than half"):
         collect_release(tmp_path, tmp_path / "release", PROJECT_LINK, {"/s/": "files"})
