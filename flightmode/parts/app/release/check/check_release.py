@@ -46,8 +46,8 @@ from flightmode.remote.port import RemoteCommandResult
 
 _LONGEST_TEXT: Final = 500
 _SHORTEST_LOAD_S: Final = 30.0
-_LACKS_PYTHON: Final = re.compile(f"{NO_PYTHON}|failed to exec pid1")
-"""The second is what podman's init says in an image without a shell."""
+_LACKS_PYTHON: Final = re.compile(f"{NO_PYTHON}|exec python3 failed: No such file")
+"""The second is what tini says in an image without a shell."""
 _INITS: Final = ("tini", "tini-static", "dumb-init", "catatonit")
 _FACTS = TypeAdapter(ReleaseFacts)
 
