@@ -5,7 +5,8 @@ most, and restarts it unless that would discard such files.
 
 Debian's Python runs this file, so it imports only the standard library.  It runs as the application's user in the
 containers' user namespace, and may only read there.  A container controls all that is below its layer's `diff`, so
-that is opened one name at a time, without following a link.  Every user can read the result, so it names no upload.
+that is opened one name at a time, without following a link.  Every user can read the result, so it names no upload
+below a directory of its own.
 """
 
 import fcntl
@@ -36,7 +37,7 @@ _NO_DATA_PATHS = ("/etc", "/var/lib/nginx", "/var/lib/logrotate")
 _LAYER_NAME = re.compile(r"(\d+)\.(\d+)\..*")
 _UNIT = re.compile(r"/(flightmode-[^/\n]+\.(?:service|scope))(?:/|$)", re.M)
 _LASTING_UNIT = re.compile(r"flightmode-(app|worker-.+)\.service")
-"""The others end by themselves, and nothing would start them again."""
+"""The units that systemd restarts."""
 _NO_LINK = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
@@ -47,7 +48,7 @@ class ScanSettings:
     containers_dir: str
     result_file: str
     start_s: float
-    """What a container writes in this first time, its next start writes again."""
+    """What a container writes in its first seconds, its next start writes again."""
     disposable: list[str]
     no_data: str
     no_data_below: str
@@ -62,7 +63,7 @@ class ContainerLayer:
     pid: int
     unit: str
     started_wall_s: float
-    """When its start counts as over."""
+    """Files that are written later count as data."""
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ If none must be kept, add the path to `disposable_volumes` in [app.image], and r
 
 @dataclass(frozen=True, slots=True)
 class ScanLayers(MachineStep):
-    """Print the uptime, and the result of a new scan.  A rollback is urgent, so the last one does if that is slow."""
+    """Print the uptime, and the result of a new scan.  A rollback is urgent, so after 5 s print the last result."""
 
     def render(self, config: Config, token: str) -> str:
         # The application's user owns the result's directory.

@@ -76,7 +76,7 @@ def _start_watching_disk(loading: Loading) -> None:
 
 
 def write_layout(layout: Path, image: dict[str, Any], chunks_dir: Path, stored_diff_ids: set[str]) -> None:
-    """Write the image as an OCI layout.  Podman does not read a layer that it has, so those are only named."""
+    """Write the image as an OCI layout.  Podman does not read a layer that it has, so its blob is omitted."""
     blobs = layout / "blobs" / "sha256"
     blobs.mkdir(parents=True)
     draft = layout / "draft"
@@ -142,7 +142,7 @@ def prune_store(loading: Loading) -> set[str]:
             kept_stacks.append(stored["RootFS"]["Layers"])
         else:
             _podman("rmi", "--force", "--ignore", stored["Id"])
-    # An interrupted pull leaves its finished layers.  Podman removes a layer only with an image, so they get one.
+    # An interrupted pull leaves its finished layers.  Podman removes a layer only with an image, so wrap them in one.
     for stack in list_layer_stacks(Path(loading.store_dir)):
         if stack not in kept_stacks:
             layers = [{"diff_id": digest.removeprefix("sha256:"), "size": 1} for digest in stack]

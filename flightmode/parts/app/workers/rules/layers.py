@@ -1,6 +1,6 @@
 """Reads the result of `machine/layer_scan.py`, and turns it into findings.  Pure.
 
-A container chooses the paths in that result, so they are only text here.
+A container chooses the paths in that result, so they are untrusted, and never opened.
 """
 
 import json
