@@ -284,6 +284,14 @@ def test_a_folder_that_the_application_cannot_make_is_a_warning(release: Release
     assert "HERE_DIR" not in others
 
 
+def test_a_view_that_stores_uploads_in_its_own_file_system_storage_is_refused(release: Release) -> None:
+    imports = "from django.core.files.storage import FileSystemStorage\n"
+    view = "def upload(request):\n    FileSystemStorage().save('a', request.FILES['a'])\n"
+    sure, _ = release.check_django('MEDIA_ROOT = "media"\n', imports + view)
+    assert "It is used by FileSystemStorage() in" in sure
+    assert release.check_django('MEDIA_ROOT = "media"\n', imports)[0] == ""
+
+
 def test_the_remedy_for_uploads_is_a_bucket_and_can_be_pasted(release: Release) -> None:
     more = 'MEDIA_ROOT = os.getenv("MEDIA_ROOT", "media")\n'
     models = "from django.core.files.storage import default_storage as files"

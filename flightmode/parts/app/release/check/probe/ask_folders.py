@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import re
 import sys
 import tempfile
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 from .facts import FolderFact
 from .loaded_process import LoadedProcess, list_django_models
@@ -28,7 +30,7 @@ def ask_folders(process: LoadedProcess) -> None:
         _ask_named_folders(process)
     is_named = process.facts.folders or any(subject.startswith("uploads") for subject in process.facts.unasked)
     if not is_named and any(_UPLOAD_HELPERS & {*names} for names in process.list_own_modules().values()):
-        process.facts.unasked.append("uploads: no setting names their folder, and the project's folders are read-only")
+        process.facts.unasked.append("uploads: no setting names their folder, and files in the project's folders can't be kept")
     _ask_missing_folders(process)
 
 
@@ -63,6 +65,11 @@ def _ask_django_storages(process: LoadedProcess) -> None:
     process.facts.storage_settings = [name for name in _STORAGE_SETTINGS if is_overridden(name)]
     if is_imported or has_root:
         storages.append((module.default_storage, "", is_imported))
+    # Beside a bucket as the default storage, such a call is usually the branch for development.
+    if isinstance(module.default_storage, module.FileSystemStorage):
+        callers = [name for name, names in own.items() if _calls_file_system_storage(names)]
+        users = [f"FileSystemStorage() in {name}, where you need default_storage" for name in callers]
+        storages += [(module.default_storage, user, True) for user in users]
     for storage, field, is_used in sorted(storages, key=lambda entry: not entry[2]):
         if isinstance(storage, module.FileSystemStorage):
             name = "MEDIA_ROOT" if storage is module.default_storage else f"the storage of {field}"
@@ -72,6 +79,19 @@ def _ask_django_storages(process: LoadedProcess) -> None:
     for alias, cache in process.settings["CACHES"].items():
         if cache["BACKEND"].endswith(".FileBasedCache") and not _takes_file(cache["LOCATION"]):
             _try_folder(process, f'CACHES["{alias}"]["LOCATION"]', cache["LOCATION"], is_used=False)
+
+
+def _calls_file_system_storage(names: dict[str, Any]) -> bool:
+    """Whether a module makes one without arguments, which writes into MEDIA_ROOT."""
+    file = names.get("__file__") or ""
+    if "FileSystemStorage" not in names or not file.endswith(".py"):
+        return False
+    return any(
+        isinstance(node, ast.Call)
+        and getattr(node.func, "id", "") == "FileSystemStorage"
+        and not (node.args or node.keywords)
+        for node in ast.walk(ast.parse(Path(file).read_bytes()))
+    )
 
 
 def _try_folder(process: LoadedProcess, setting: str, path: str, *, is_used: bool, user: str = "") -> None:
