@@ -188,7 +188,8 @@ def _judge_load(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[ReleaseFin
         yield from (ReleaseFinding(f"Could not ask about {subject}.") for subject in facts.unasked)
     if not facts.is_exact:
         yield ReleaseFinding(
-            "Could not follow all of app.command, so the server may get other settings than the check."
+            "Could not follow all of app.command, so the server may get other settings than the check. "
+            "If your start script sets variables, put them into [app.environment] too."
         )
 
 
