@@ -423,6 +423,18 @@ def test_local_uploads_are_refused_behind_a_start_that_is_not_run(
     assert "It is used by shop.Photo.file." in sure if is_refused else sure == ""
 
 
+@pytest.mark.parametrize("init_files", [(), ("__init__.py", "shop/__init__.py")])
+def test_behind_supervisord_the_project_is_loaded_from_the_directory_of_manage_py(
+    release: Release, init_files: tuple[str, ...]
+) -> None:
+    release.is_image = True
+    wsgi = f'import os; os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")\n{WSGI}'
+    files = {"shop/settings.py": SETTINGS + WITH_S3, "shop/wsgi.py": wsgi, "shop/models.py": PHOTO, "manage.py": ""}
+    files |= dict.fromkeys(("start.conf", *init_files), "")
+    sure, _ = release.check("supervisord -c start.conf", files, PATH=PROGRAMS)
+    assert "It is used by shop.Photo.file." in sure
+
+
 def test_only_the_fields_whose_storage_is_the_disk_are_named(release: Release) -> None:
     scan = "    from storages.backends.s3 import S3Storage\n    scan = models.FileField(storage=S3Storage())\n"
     sure, _ = release.check_django('MEDIA_ROOT = "/srv/media"', PHOTO + scan)

@@ -179,5 +179,8 @@ def _load_django_module(probe: str) -> ProbeScript | None:
     if file is None:
         return None
     root = next(folder for folder in file.parents if not (folder / "__init__.py").exists())
+    # A package need not have an __init__.py, and the directory above it may have a stray one.
+    if (file.parent.parent / "manage.py").exists():
+        root = file.parent.parent
     load = shlex.join([sys.executable, "-m", ".".join(file.relative_to(root).with_suffix("").parts)])
     return ProbeScript(f"{shlex.join(['cd', str(root)])}\n{probe} {load}", is_exact=False)
