@@ -119,10 +119,17 @@ def test_the_host_s_own_file_decides(toml: str) -> None:
     assert {*plan_edit(VARIABLE, build_facts(toml=toml)).step_titles} >= RESTARTS
 
 
-@pytest.mark.parametrize("line", ['workers.more = "x"', "start_s = 90"])
-def test_nothing_restarts_for_what_services_follow(line: str) -> None:
+@pytest.mark.parametrize(
+    ("line", "more_steps"),
+    [
+        ('workers.more = "x"', []),
+        # The scan of the containers' layers gets this setting as an argument.
+        ("start_s = 90", ["write /etc/systemd/system/flightmode-layers.service", "reload systemd's units"]),
+    ],
+)
+def test_nothing_restarts_for_what_services_follow(line: str, more_steps: list[str]) -> None:
     text, newer = f"{BEFORE}{line}\n", build_facts()
-    assert [each.title for each in plan_edit(text, newer).steps] == [f"write {TOML}"]
+    assert [each.title for each in plan_edit(text, newer).steps] == [f"write {TOML}", *more_steps]
 
 
 def test_running_services_follow_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
