@@ -5,11 +5,12 @@ Small scripts stand in for systemd.  The story on hosts has the real one.
 
 import asyncio
 import subprocess
-import sysconfig
+import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,9 @@ from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.provision.units import RUN_SCRIPT
 from flightmode.parts.app.release.source.pack import pack_release
 from flightmode.remote.port import RemoteHost
+from hosts.commands import run
+from hosts.image import CACHE, made_once
+from tests.hosts.web_lab import OLD_DJANGO
 from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, fetch_tool_wheels, place_uv, write_wheel
 from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY
 from tests.unit.parts.app.machines.scratch import UID, Scratch
@@ -171,10 +175,17 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
     assert (bed.base / "shared/migrations").read_text() == "\n" * 3
 
 
+def install_django_for_debian() -> Path:
+    """Return a directory with Django and gunicorn for Debian's Python, which a release here gets."""
+    wanted = (OLD_DJANGO, f"gunicorn=={version('gunicorn')}")
+    install = (sys.executable, "-m", "pip", "install", "-q", "--only-binary=:all:", "--python-version=3.11", *wanted)
+    return made_once(CACHE, "-".join(wanted), lambda draft: run(*install, f"--target={draft}"))
+
+
 async def test_debug_stops_a_deploy_only_while_the_running_release_lacks_it(bed: Bed) -> None:
     bed.toml = TOML.replace('command = "serve"', 'command = "gunicorn wsgi:application"')
     for machine in bed.machines.values():
-        machine.environment |= {"PYTHONPATH": sysconfig.get_path("purelib"), "KEY": "0123456789abcdef" * 3}
+        machine.environment |= {"PYTHONPATH": str(install_django_for_debian()), "KEY": "0123456789abcdef" * 3}
     place_uv(bed.machines["ams"])
     files = {"web.py": WEB, "text": "one", "migrate.sh": "echo >> $SHARED/migrations", "requirements.txt": "hats"}
     await bed.deploy(files | {"wsgi.py": DJANGO_WSGI, "shop_settings.py": DJANGO_SETTINGS})

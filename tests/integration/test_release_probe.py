@@ -297,7 +297,7 @@ def test_the_remedy_for_uploads_is_a_bucket_and_can_be_pasted(release: Release) 
     models = "from django.core.files.storage import default_storage as files"
     sure, _ = release.check_django(more, models)
     assert ("read-only folder src/media" in sure, "/home" in sure) == (True, False)
-    code = sure.partition("in src/shop/settings.py: ")[2]
+    code = sure.partition("in src/shop/settings.py: ")[2].splitlines()[0]
     variables = dict.fromkeys(VARIABLES, "path")
     assert release.check_django(more + code, models, **variables) == (
         "",
