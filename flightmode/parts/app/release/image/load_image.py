@@ -3,6 +3,9 @@
 Debian's Python runs this file in the release's directory, through `run-image store`.  So podman unpacks the layers as
 the application's user, in a sandbox that can write only the store and that directory.  This file imports only the
 standard library.
+
+The verb `build` runs the command in the further arguments, with the same bound on the disk as a load.  That command
+needs the application's variables, so this verb is not started through `run-image store`.
 """
 
 import hashlib
@@ -52,7 +55,7 @@ class Loading:
     static_folders: list[str]
 
 
-def watch_disk(loading: Loading) -> None:
+def watch_disk(loading: Loading, builder: subprocess.Popen[bytes] | None) -> None:
     """End this process before the disk is too full for a database.  systemd then ends the unit's other processes.
 
     The space can't be checked beforehand, because a layer's compressed size does not tell the size of its files.
@@ -65,14 +68,26 @@ def watch_disk(loading: Loading) -> None:
         lacks_space = disk.f_bavail * disk.f_frsize < spare_bytes
         lacks_inodes = disk.f_favail < disk.f_files * _SPARE_INODES_SHARE
         if lacks_space or lacks_inodes:
-            print(f"the image does not fit: {spare_bytes / 10**6:.0f} MB, and a tenth of the inodes, must stay free")
+            subject = "what app.build writes" if builder else "the image"
+            print(f"{subject} does not fit: {spare_bytes / 10**6:.0f} MB, and a tenth of the inodes, must stay free")
             sys.stdout.flush()
+            if builder:
+                # It may ignore systemd's SIGTERM, and go on writing.
+                builder.kill()
             os._exit(1)
         time.sleep(_WATCH_INTERVAL_S)
 
 
-def _start_watching_disk(loading: Loading) -> None:
-    threading.Thread(target=watch_disk, args=(loading,), daemon=True).start()
+def _start_watching_disk(loading: Loading, builder: subprocess.Popen[bytes] | None = None) -> None:
+    threading.Thread(target=watch_disk, args=(loading, builder), daemon=True).start()
+
+
+def build(loading: Loading, command: list[str]) -> int:
+    """Run the command while the disk has room, and return its exit status.  Death by a signal gives 1."""
+    builder = subprocess.Popen(command)
+    _start_watching_disk(loading, builder)
+    status = builder.wait()
+    return status if status >= 0 else 1
 
 
 def write_layout(layout: Path, image: dict[str, Any], chunks_dir: Path, stored_diff_ids: set[str]) -> None:
@@ -155,7 +170,7 @@ def list_layer_stacks(store: Path) -> list[list[str]]:
     """Return the digests from the bottom up, for each complete layer that has no other on top of it."""
     index = store / "overlay-layers" / "layers.json"
     records = json.loads(index.read_bytes()) if index.exists() else []
-    layers = {each["id"]: each for each in records if "diff-digest" in each}
+    layers = {record["id"]: record for record in records if "diff-digest" in record}
     stacks = []
     for top in sorted(layers.keys() - {layer.get("parent") for layer in layers.values()}):
         stack = list[str]()
@@ -229,6 +244,8 @@ def main() -> None:
     try:
         if verb == "prune":
             prune_store(loading)
+        elif verb == "build":
+            sys.exit(build(loading, sys.argv[3:]))
         else:
             image = json.loads(Path(loading.images_dir, release).read_bytes())
             {"load": load, "copy": copy_static_folders}[verb](loading, release, image)

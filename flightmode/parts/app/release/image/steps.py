@@ -63,9 +63,9 @@ def list_chunks(at: AppInstance) -> str:
 
 def _delete_damaged_chunks(at: AppInstance, release: str) -> str:
     """Delete the image's chunks that fail their checksum.  A chunk that the machine lists is never sent again."""
-    return sh(t"""grep -oE '[0-9a-f]{{64}}' {at.images_dir}/{release} | while read -r each; do
-    chunk={at.chunks_dir}/$each
-    if [ -e "$chunk" ] && ! echo "$each  $chunk" | sha256sum --check --status; then
+    return sh(t"""grep -oE '[0-9a-f]{{64}}' {at.images_dir}/{release} | while read -r digest; do
+    chunk={at.chunks_dir}/$digest
+    if [ -e "$chunk" ] && ! echo "$digest  $chunk" | sha256sum --check --status; then
         rm -f "$chunk"
         echo "a part of the image was damaged on this disk, and has been deleted: repeat the command"
     fi
@@ -73,7 +73,11 @@ done""")
 
 
 def _call_loader(config: Config, verb: str) -> str:
-    """Return the command that runs `load_image.py` in the sandbox."""
+    """Return the command that runs `load_image.py` in the sandbox, with podman set up to write the store."""
+    return join([config.app.instance.run_image_program, "store", *_list_loader_argv(config, verb)])
+
+
+def _list_loader_argv(config: Config, verb: str) -> list[str]:
     at = config.app.instance
     loading = load_image.Loading(
         releases_dir=at.releases_dir,
@@ -88,7 +92,7 @@ def _call_loader(config: Config, verb: str) -> str:
         workdir_link=PROJECT_LINK,
         static_folders=list(config.app.static.values()),
     )
-    return join([at.run_image_program, "store", *module_source_argv(load_image), verb, json.dumps(asdict(loading))])
+    return [*module_source_argv(load_image), verb, json.dumps(asdict(loading))]
 
 
 def _list_store_runner(config: Config, purpose: str) -> list[str]:
@@ -118,7 +122,7 @@ def load_release(config: Config, release: str) -> str:
     limits = [f"ReadWritePaths={at.image_store_dir}", _KEEPS_SETUID, *BUILD_LIMITS]
     load = f"exec {_call_loader(config, 'load')}"
     load_limits = [*limits, f"ReadWritePaths={home}"]
-    build = sh(t"exec {at.run_image_program} build {config.app.build}")
+    build = sh(t"exec {_list_loader_argv(config, 'build')} {at.run_image_program} build {config.app.build}")
     clean_up = sh(t"rm -rf {home}\nsh {at.prune_images_script} || :")
     clean_up_loading = f"{_delete_damaged_chunks(at, release)}\n{clean_up}"
     return render_program(

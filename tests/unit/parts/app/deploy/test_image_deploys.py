@@ -189,6 +189,24 @@ def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
     assert read_chunks(machine) == {b"top"}
 
 
+@pytest.mark.parametrize(
+    ("spare_mb", "build", "status"), [(0, "exit 0", 0), (0, "exit 3", 3), (2**40, "exec sleep 600", 1)]
+)
+def test_a_build_ends_when_the_disk_is_short(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spare_mb: int, build: str, status: int
+) -> None:
+    monkeypatch.setattr(image_scripts, "SPARE_MB", spare_mb)
+    monkeypatch.setattr(image_scripts, "LARGEST_DISK_RESERVE_BYTES", spare_mb * 2**20)
+    monkeypatch.setattr(image_scripts, "run_in_sandbox", lambda _config, _unit, _release, script, *_: f"({script})")
+    machine = Scratch(tmp_path)
+    (tmp_path / "store").mkdir()
+    machine.program("etc/run-image", '#!/bin/sh\n[ "$1" != build ] || eval "$2"')
+    config = CONFIG.model_copy(update={"app": CONFIG.app.model_copy(update={"build": build})})
+    script = image_scripts.load_release(config, "a").partition("\nchown -hR")[0]
+    ran = machine.sh(f"set -e; install() {{ :; }}\n{script}")
+    assert (ran.status, "what app.build writes does not fit" in ran.out) == (status, bool(spare_mb))
+
+
 def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flightmode.parts.app.deploy.steps.check_health", lambda *_, **__: ":")
     machine = Scratch(tmp_path)
