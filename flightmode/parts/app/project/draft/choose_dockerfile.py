@@ -57,9 +57,9 @@ class ProjectImage:
         scripts = dict[str, str]()
         unread = [command]
         while unread:
-            found = {name: text for name, text in self._read_named_scripts(unread.pop()).items() if name not in scripts}
-            scripts |= found
-            unread += (MENTIONS_FILE.sub("", text) for text in found.values())
+            added = {name: text for name, text in self._read_named_scripts(unread.pop()).items() if name not in scripts}
+            scripts |= added
+            unread += (MENTIONS_FILE.sub("", text) for text in added.values())
         return scripts
 
     def _read_named_scripts(self, command: str) -> dict[str, str]:
@@ -100,7 +100,7 @@ def _is_built_from_above(project: ProjectFiles, path: str) -> bool:
         return False
     text = project.files[project.path_from_root(path)].decode(errors="replace")
     copies_own = re.search(rf"(?im)^\s*COPY\s+(--(?!from)\S+\s+)*(\./)?{named[1]}[/\s]", text)
-    return bool(copies_own) and not any(each.startswith(f"{named[1]}/" * 2) for each in project.list_paths())
+    return bool(copies_own) and not any(path.startswith(f"{named[1]}/" * 2) for path in project.list_paths())
 
 
 def _may_be_for_development(image: DeclaredImage) -> bool:

@@ -59,7 +59,7 @@ class Declarations:
         """In an image, the code gets the declared value, and not its default."""
         if self.in_image is None:
             return use
-        declared = next((each for each in self.variables if each.name == use.name), None)
+        declared = next((variable for variable in self.variables if variable.name == use.name), None)
         if declared is None or declared.is_for_development:
             value = self.in_image.get(use.name)
             return replace(use, default=value, is_declared=True) if value and "$" not in value else use
@@ -69,7 +69,7 @@ class Declarations:
 
     def find_value(self, name: str) -> str:
         """Return a variable's value for production, or an empty text."""
-        fit = (each for each in self.variables if not find_objection(each, self.hosts, is_image=True))
+        fit = (variable for variable in self.variables if not find_objection(variable, self.hosts, is_image=True))
         return next((variable.text for variable in fit if variable.name == name), "")
 
 
@@ -105,7 +105,7 @@ def read_declarations(project: ProjectFiles, image: ProjectImage | None, draft: 
     variables += _list_manifest_variables(manifest)
     variables.sort(key=lambda variable: variable.is_for_development)
     first = {variable.name: variable for variable in reversed(variables)}
-    variables = [each for each in variables if first[each.name] is each]
+    variables = [variable for variable in variables if first[variable.name] is variable]
     return Declarations(processes, variables, map_hosts(composed), image.stage.env if image else None)
 
 

@@ -111,7 +111,7 @@ def _read_render(project: ProjectFiles) -> Iterator[DeclaredImage]:
 
 
 def _read_compose(project: ProjectFiles) -> Iterator[DeclaredImage]:
-    for composed in (each for each in list_compose_projects(project) if each.is_for_project):
+    for composed in (candidate for candidate in list_compose_projects(project) if candidate.is_for_project):
         for service in composed.services:
             if service.dockerfile and not composed.development_sign:
                 yield DeclaredImage(

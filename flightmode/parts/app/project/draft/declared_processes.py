@@ -47,17 +47,17 @@ class Process:
 
 def choose_compose(project: ProjectFiles, dockerfile: str, draft: ProjectDescription) -> ComposeProject | None:
     """Return the Compose files for production.  Among several, prefer those that build this Dockerfile."""
-    found = list_compose_projects(project)
-    candidates = [composed for composed in found if composed.is_for_project]
+    composed_projects = list_compose_projects(project)
+    candidates = [composed for composed in composed_projects if composed.is_for_project]
     draft.left_out += (
         f"{composed.path}. It builds nothing of the directory of --app. If it runs your application, compare its "
         "services, variables and volumes with [app]."
-        for composed in found
+        for composed in composed_projects
         if not composed.is_for_project
     )
     candidates.sort(key=lambda composed: all(service.dockerfile != dockerfile for service in composed.services))
     draft.left_out += (f"{other.path}. The draft follows {candidates[0].path}." for other in candidates[1:])
-    if unread := list_unread_files(project, [composed.path for composed in found]):
+    if unread := list_unread_files(project, [composed.path for composed in composed_projects]):
         named = ", ".join(unread[:5]) + (f" and {len(unread) - 5} more" if unread[5:] else "")
         why = f"The draft follows {candidates[0].path}" if candidates else "The path does not say `prod`"
         draft.left_out.append(

@@ -84,7 +84,7 @@ def translate_addresses(variables: Sequence[DeclaredVariable], hosts: Mapping[st
     names = {variable.name for variable in variables}
     second_databases = _list_second_databases(variables, hosts)
     values = {}
-    for variable in (each for each in variables if each.name not in second_databases):
+    for variable in (candidate for candidate in variables if candidate.name not in second_databases):
         service = _find_service(variable, hosts)
         if service is None or service.kind not in ("database", "queue"):
             continue

@@ -114,7 +114,9 @@ def describe_image(
     chosen = django_settings or declared.find_value(SETTINGS_VARIABLE) or image.stage.env.get(SETTINGS_VARIABLE, "")
     django = find_django(image.files, modules, start, "" if "$" in chosen else chosen, is_image=True)
     if django is not None:
-        values = {each.name: value for each in declared.variables if (value := declared.find_value(each.name))}
+        values = {
+            variable.name: value for variable in declared.variables if (value := declared.find_value(variable.name))
+        }
         django = replace(django, variables={**image.stage.env, **values})
     describe_framework(image, django, modules, packages, draft)
     warn_of_unstarted_work(project, packages, draft, start)
@@ -176,7 +178,7 @@ def _describe_variables(
     source = "\n".join(module.text for module in settings)
     variables = [use for module in settings for use in find_variables(module)]
     read_by_code = {use.name for use in variables}
-    in_files = (EnvVariableUse(each.name, default=each.text or None) for each in declared.variables)
+    in_files = (EnvVariableUse(variable.name, default=variable.text or None) for variable in declared.variables)
     variables += (use for use in (*script_variables, *in_files) if use.name not in read_by_code)
     variables = list(map(declared.apply_to, variables))
     if django is not None and uses_heroku_helper(django):

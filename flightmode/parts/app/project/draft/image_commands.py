@@ -16,6 +16,10 @@ from flightmode.parts.app.project.draft.value_kinds import contains_secret, is_s
 from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.parts.app.project.rules.dockerfile import format_command, split_words
 
+RUNS_ARGUMENTS: Final = re.compile(
+    r'(?m)^\s*(exec )?((\S*/)?(gosu|su-exec) \S+ |(poetry|uv|pipenv|pdm) run )*"?\$\{?[@*]\}?"?(?![^\s;])'
+)
+"""A script's line that starts its arguments.  On the machine, `release/check/probe/entrypoint.py` judges that."""
 _LISTENS: Final = re.compile(r"(?:\s(?:-b|--bind|--listen|--http|--http-socket)[ =]\S*:|\s--port[ =])['\"]?(\d{2,5})\b")
 _STARTS_PROXY: Final = re.compile(r"(?m)(^|[;&])\s*(exec |service )?(/\S*/)?(nginx|caddy)(?![\w./-])")
 _PORT_VARIABLE: Final = re.compile(r"\$\{?PORT\b")
@@ -117,7 +121,7 @@ def _lacks_command(image: ProjectImage) -> bool:
         return False
     entrypoint = format_command(image.stage.entrypoint)
     script = "\n".join(image.read_scripts(entrypoint).values())
-    is_wrapper = re.search(r'(?m)^\s*(exec )?"?\$\{?@', script) and not SERVER.search(script)
+    is_wrapper = RUNS_ARGUMENTS.search(script) and not SERVER.search(script)
     return not entrypoint or bool(is_wrapper) or bool(re.fullmatch(r"\S*(tini|dumb-init)( --)?", entrypoint))
 
 

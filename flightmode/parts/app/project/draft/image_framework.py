@@ -15,7 +15,7 @@ from flightmode.parts.app.project.draft.django import (
     find_production_settings,
 )
 from flightmode.parts.app.project.draft.flask_fastapi import describe_flask_or_fastapi
-from flightmode.parts.app.project.draft.image_commands import format_start_command, read_start_text
+from flightmode.parts.app.project.draft.image_commands import RUNS_ARGUMENTS, format_start_command, read_start_text
 from flightmode.parts.app.project.draft.procfile import SCHEDULER
 from flightmode.parts.app.project.draft.python_modules import ProjectModule, find_module
 from flightmode.parts.app.project.draft.value_kinds import contains_secret
@@ -34,7 +34,6 @@ _PREPARES_NOTHING: Final = re.compile(
     r"|then|else|fi|do|done"
 )
 """A step of a start script on which a later one does not depend, once the database is there."""
-_RUNS_ARGUMENTS: Final = re.compile(r'(?m)^\s*(exec )?((gosu|su-exec) \S+ )?"?\$\{?@\}?"?\s*$')
 _SPEAKS_NO_HTTP: Final = re.compile(
     r"(?m)\buwsgi (?!.*--(http|ini|protocol))(.* )?(-s|--socket|--uwsgi-socket)[ =]\S+"
     r"|\bgunicorn (?!.*(-b|--bind)[ =](?!\W?unix:)).*(-b|--bind)[ =]\W?unix:\S+"
@@ -107,7 +106,7 @@ def _keeps_arguments(image: ProjectImage, draft: ProjectDescription) -> bool:
         return False
     script = _read_first_script(image, format_command(image.stage.entrypoint))
     is_server = "\n" not in script and SERVER.search(f"{script} ")
-    return bool(is_server or re.search(r"\$\{?[@*#1]", script)) and not _RUNS_ARGUMENTS.search(script)
+    return bool(is_server or re.search(r"\$\{?[@*#1]", script)) and not RUNS_ARGUMENTS.search(script)
 
 
 def _read_first_script(image: ProjectImage, command: str) -> str:

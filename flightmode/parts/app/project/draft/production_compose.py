@@ -138,14 +138,14 @@ def list_compose_projects(project: ProjectFiles) -> list[ComposeProject]:
 
     The folders above the project's count too.  The likeliest is first.
     """
-    found = {composed.path: composed for composed in _read_production_files(project) or _read_usual_file(project)}
+    by_path = {composed.path: composed for composed in _read_production_files(project) or _read_usual_file(project)}
     directory = (project.repository or project).directory
     for way, folder in list_folders_above(project).items():
         moved = [_move_above(composed, way, directory) for composed in _read_production_files(folder)]
         if not any(composed.is_for_project and composed.path.startswith("../") for composed in moved):
             moved += (_move_above(composed, way, directory) for composed in _read_usual_file(folder))
-        found |= {composed.path: composed for composed in moved if composed.path.startswith("../")}
-    return sorted(found.values(), key=lambda each: (bool(each.development_sign), not is_for_production(each.path)))
+        by_path |= {composed.path: composed for composed in moved if composed.path.startswith("../")}
+    return sorted(by_path.values(), key=lambda file: (bool(file.development_sign), not is_for_production(file.path)))
 
 
 def _read_production_files(project: ProjectFiles) -> list[ComposeProject]:
@@ -160,8 +160,10 @@ def _read_usual_file(project: ProjectFiles) -> list[ComposeProject]:
     for path in list_postgres_files(project):
         composed = _read_for_production(project, path, find_usual_beside(project, path))
         # It may hold only the database and its tools, for an application that runs outside Compose.
-        names = {"app", "web", *(service.name for each in usual for service in each.services)}
-        has_application = any(not each.kind and (each.dockerfile or each.name in names) for each in composed.services)
+        names = {"app", "web", *(service.name for other in usual for service in other.services)}
+        has_application = any(
+            not service.kind and (service.dockerfile or service.name in names) for service in composed.services
+        )
         if has_application and any(service.kind == "database" for service in composed.services):
             return [replace(composed, development_sign=_find_development_sign(composed.services))]
     return usual
