@@ -34,7 +34,7 @@ _NAMED_DEPTH = 4
 """Deeper directories may have a customer's name."""
 _SQLITE = b"SQLite format 3\0"
 _NO_DATA_PATHS = ("/etc", "/var/lib/nginx", "/var/lib/logrotate")
-_LAYER_NAME = re.compile(r"(\d+)\.(\d+)\..*")
+_LAYER_NAME = re.compile(r"(\d+)\..*")
 _UNIT = re.compile(r"/(flightmode-[^/\n]+\.(?:service|scope))(?:/|$)", re.M)
 _LASTING_UNIT = re.compile(r"flightmode-(app|worker-.+)\.service")
 """The units that systemd restarts."""
@@ -48,7 +48,7 @@ class ScanSettings:
     containers_dir: str
     result_file: str
     start_s: float
-    """What a container writes in its first seconds, its next start writes again."""
+    """What a container writes until so long after its start, its next start writes again."""
     disposable: list[str]
     no_data: str
     no_data_below: str
@@ -100,10 +100,10 @@ class LayerWalk:
                         self.is_partial = True
                         return
                     with suppress(FileNotFoundError):
-                        found = _Name(path / entry.name, entry.stat(follow_symlinks=False), directory)
-                        yield found
-                        if stat.S_ISDIR(found.status.st_mode):
-                            yield from self._walk(entry.name, directory, found.path)
+                        child = _Name(path / entry.name, entry.stat(follow_symlinks=False), directory)
+                        yield child
+                        if stat.S_ISDIR(child.status.st_mode):
+                            yield from self._walk(entry.name, directory, child.path)
         except OSError as failure:
             self.is_partial |= not isinstance(failure, FileNotFoundError)
 
@@ -135,13 +135,14 @@ def _read_spec(layer: Path) -> dict[str, Any]:
 
 
 def list_layers(area: Path, start_s: float) -> Iterator[ContainerLayer]:
-    """Yield the layers that are in use.  `run_image.py` names and locks them."""
+    """Yield the layers that are in use.  `run_image.py` names and locks them, and touches them while they start."""
     for directory in area.iterdir():
         if name := _LAYER_NAME.fullmatch(directory.name):
             with suppress(FileNotFoundError, ProcessLookupError):
                 unit = _UNIT.search(Path("/proc", name[1], "cgroup").read_text(errors="replace"))
                 if _is_locked(directory):
-                    yield ContainerLayer(directory, int(name[1]), unit[1] if unit else "", int(name[2]) + start_s)
+                    started_wall_s = directory.stat().st_mtime + start_s
+                    yield ContainerLayer(directory, int(name[1]), unit[1] if unit else "", started_wall_s)
 
 
 def _is_locked(directory: Path) -> bool:
@@ -165,15 +166,15 @@ def count_data(layer: ContainerLayer, settings: ScanSettings, most_entries: int 
     walk = LayerWalk(layer, skips, most_entries)
     sizes = Counter[PurePosixPath]()
     databases = []
-    for found in walk:
-        status = found.status
+    for entry in walk:
+        status = entry.status
         if not stat.S_ISREG(status.st_mode) or not status.st_size or status.st_ctime <= layer.started_wall_s:
             continue
         # SQLite may write only its WAL for days.
-        path = PurePosixPath(str(found.path).removesuffix("-wal"))
+        path = PurePosixPath(str(entry.path).removesuffix("-wal"))
         if path in disposable or no_data.fullmatch(path.name):
             continue
-        if _is_sqlite(path.name, found.directory):
+        if _is_sqlite(path.name, entry.directory):
             databases.append(path)
         elif "/." in str(path):
             continue
@@ -239,11 +240,11 @@ def find_filler(area: Path, layers: list[ContainerLayer], settings: ScanSettings
     for layer in layers:
         sizes = Counter[PurePosixPath]()
         grown_bytes = 0
-        for found in LayerWalk(layer, lambda _: False, MOST_ENTRIES):
-            size_bytes = max(found.status.st_blocks * 512, least_bytes)
-            is_named = re.fullmatch(settings.no_data, found.path.name, re.I)
-            sizes[found.path if is_named else found.path.parent] += size_bytes
-            grown_bytes += size_bytes if found.status.st_ctime > layer.started_wall_s else 0
+        for entry in LayerWalk(layer, lambda _: False, MOST_ENTRIES):
+            size_bytes = max(entry.status.st_blocks * 512, least_bytes)
+            is_named = re.fullmatch(settings.no_data, entry.path.name, re.I)
+            sizes[entry.path if is_named else entry.path.parent] += size_bytes
+            grown_bytes += size_bytes if entry.status.st_ctime > layer.started_wall_s else 0
         if sizes.total() > most_bytes:
             most_bytes = sizes.total()
             path = str(_find_main_path(sizes, _NAMED_DEPTH))[:200]
@@ -271,7 +272,7 @@ def scan_layers(settings: ScanSettings, last_restart: dict[str, Any] | None, now
                 result["files"].append({"pid": layer.pid, "unit": layer.unit, **files})
             elif filler and filler["pid"] == layer.pid and may_restart and _is_restart_due(filler, last_restart, now_s):
                 result["restart"] = {"at_s": now_s, **filler}
-    result["files"] = sorted(result["files"], key=lambda each: each["unit"])[:5]
+    result["files"] = sorted(result["files"], key=lambda files: files["unit"])[:5]
     return result
 
 

@@ -399,6 +399,13 @@ def test_the_settings_that_an_entrypoint_prepares_count_in_both_directions(relea
     assert all(text in sure for text in ("DEBUG is on", "another PostgreSQL", "It is used by shop.Photo.file."))
 
 
+def test_a_fault_behind_alembic_is_definite_before_the_migration(release: Release, tmp_path: Path) -> None:
+    release.entrypoint = ("sh", "entry.sh")
+    script = f'export USE_S3=1 DEBUG=1\ntouch {tmp_path}/ran\nalembic upgrade head\nexec "$@"'
+    sure, _ = check_image(release, "gunicorn shop.wsgi", {"entry.sh": script})
+    assert ("DEBUG is on" in sure, "MEDIA_ROOT" in sure, (tmp_path / "ran").exists()) == (True, False, False)
+
+
 @pytest.mark.parametrize(
     ("entrypoint", "command", "text", "is_refused"),
     [

@@ -122,9 +122,12 @@ class Machine:
                 server.kill()
 
     def call_loader(self, release: str, verb: str, spare_bytes: int = 0) -> tuple[int, str]:
+        return self.run(release, "store", *self.list_loader_argv(verb, spare_bytes))
+
+    def list_loader_argv(self, verb: str, spare_bytes: int) -> list[str]:
         directories = (f"{ROOT}/releases", f"{ROOT}/images", f"{ROOT}/chunks", "/var/lib/containers/nobody")
         loading = load_image.Loading(*directories, ARCHITECTURES, 0, [spare_bytes] * 2, "shell", "files", "link", [])
-        return self.run(release, "store", *module_source_argv(load_image), verb, json.dumps(asdict(loading)))
+        return [*module_source_argv(load_image), verb, json.dumps(asdict(loading))]
 
     def add(self, release: str, *layers: Files | bytes, **settings: Any) -> None:
         described = []
@@ -186,6 +189,27 @@ def test_a_build_sees_no_home_and_stores_no_secret(machine: Machine) -> None:
     assert subprocess.run(["grep", "-rqs", "hush-hush", machine.lib / "containers"], check=False).returncode == 1
     assert machine.call_loader("a", "prune") == (0, "")
     assert machine.run("a", "command", "cat /b") == (0, "made\n")
+
+
+def test_a_build_is_killed_before_the_disk_is_full_and_pruning_frees_its_files(machine: Machine) -> None:
+    store = "/var/lib/containers/nobody"
+    mount = f"truncate -s 200M $0; mkfs.ext4 -q -m 0 -E root_owner={NOBODY}:{NOBODY} $0; mount -o loop $0 {store}"
+    subprocess.run([*machine.enter(), "sh", "-ec", mount, "/var/lib/store.img"], check=True)
+    machine.load("a")
+
+    def measure_free_mb() -> int:
+        space = os.statvfs(f"/proc/{machine.holder_pid}/root{store}")
+        return space.f_bavail * space.f_frsize // 2**20
+
+    free_mb = measure_free_mb()
+    as_app = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"]
+    fills = "trap '' TERM; while :; do head -c 1000000 /dev/zero >> /large; sleep 0.01; done"
+    words = [*machine.list_loader_argv("build", (free_mb - 30) * 2**20), f"{ROOT}/run-image", "build", fills]
+    ran = subprocess.run([*machine.enter(f"{ROOT}/releases/a"), *as_app, *words], capture_output=True, timeout=60)
+    assert (ran.returncode, b"what app.build writes does not fit" in ran.stdout) == (1, True)
+    assert free_mb - 70 < measure_free_mb() < free_mb - 20
+    assert machine.call_loader("a", "prune") == (0, "")
+    assert measure_free_mb() > free_mb - 5
 
 
 def test_pruning_frees_a_deleted_release_and_a_failed_load_on_a_full_disk(machine: Machine) -> None:
@@ -254,10 +278,10 @@ FILLS = "mkdir -p /app; cat /dev/zero > /app/debug.log"
 
 
 @contextmanager
-def run_web_server(machine: Machine, script: str) -> Iterator[subprocess.Popen[str]]:
+def run_web_server(machine: Machine, script: str, **variables: str) -> Iterator[subprocess.Popen[str]]:
     """There is no systemd, so a file is mounted over the one that names the process's unit."""
     (machine.lib / "cgroup").write_text("0::/system.slice/flightmode-app.service\n")
-    with machine.start("a", "command", f"{script}; echo ready; exec sleep 60") as server:
+    with machine.start("a", "command", f"{script}; echo ready; exec sleep 60", **variables) as server:
         try:
             assert server.stdout is not None
             assert server.stdout.readline() == "ready\n"
@@ -289,6 +313,13 @@ def test_private_files_and_volumes_are_named_but_not_what_the_start_wrote(machin
         (layer,) = scan(machine).files
     assert (layer.unit, layer.files.count, layer.files.example) == ("flightmode-app.service", 3, "/data")
     assert scan(machine) == LayersReport()
+
+
+def test_a_slow_start_lasts_until_the_web_server_listens(machine: Machine) -> None:
+    machine.load("a")
+    with run_web_server(machine, "sleep 2; echo 1 > /words.mo; httpd -p 8001; sleep 2; echo 1 > /a.jpg", **WEB):
+        (layer,) = scan(machine, start_s=1.0).files
+    assert (layer.files.count, layer.files.example) == (1, "/a.jpg")
 
 
 def test_a_container_that_fills_the_layers_is_restarted_once_but_never_with_data(machine: Machine) -> None:

@@ -1,15 +1,21 @@
 """Tests which files in a container's layer count as data.  tests/integration/test_run_image.py has real containers."""
 
 import os
+import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from flightmode.config import parse_config
-from flightmode.machine.layer_scan import MOST_ENTRIES, ContainerLayer, count_data
+from flightmode.machine.layer_scan import MOST_ENTRIES, ContainerLayer, count_data, list_layers
+from flightmode.parts.app.machines import run_image
 from flightmode.parts.app.workers.provision.monitoring import build_layer_scan_settings
 from tests.unit.machine.scan_setup import SQLITE, write_files
 from tests.unit.provision.plan_setup import TEXT
+from tests.wait import until_blocking
 
 DIFF = "overlay/1/diff"
 IMAGE = '\n[app.image]\ndisposable_volumes = ["/app/thumbs/", "/app/rates.json"]\n'
@@ -64,3 +70,29 @@ def test_the_scan_is_bounded_in_entries_and_depth_and_says_so(tmp_path: Path) ->
     write_files(tmp_path / DIFF, b"x", "d/" * 100 + "a")
     files = count(tmp_path)
     assert (files["count"], files["is_partial"]) == (20, True)
+
+
+@pytest.mark.parametrize("is_web_server", [True, False])
+def test_a_slow_start_leaves_no_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_web_server: bool) -> None:
+    monkeypatch.setattr(run_image, "_START_POLL_S", 0.01)
+    area = tmp_path / "layers"
+    area.mkdir()
+    proof = tmp_path / "started"
+
+    def count_after(start_s: float) -> int:
+        (layer,) = list_layers(area, start_s)
+        return int(count(layer.directory, layer.started_wall_s)["count"])
+
+    with ThreadPoolExecutor(1) as thread, run_image.open_layer(area) as directory, socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        write_files(directory / DIFF, b"x", "app/locale/de.mo")
+        os.utime(directory, (0, time.time() - 600))
+        assert count_after(60) == 1
+        awaited = (None, server.getsockname()[1]) if is_web_server else (proof, None)
+        touching = thread.submit(run_image.touch_until_started, directory, *awaited)
+        until_blocking(lambda: count_after(60) == 0, "the start's files don't count")
+        assert not touching.done()
+        server.listen()
+        proof.touch()
+        touching.result(30)
+        assert count_after(-60) == 1

@@ -56,7 +56,10 @@ class FailureReport:
         if failure.kind is DeployStepKind.CHECK_RELEASE:
             state = "It was not migrated or started."
             if self.has_run_entrypoint:
-                state = "It was not started. Its ENTRYPOINT has run, and a migration in that was not undone."
+                state = (
+                    "It was not started. Its ENTRYPOINT has run, and a migration in that was not undone. If that used "
+                    "Alembic, the running release can't restart until you have deployed one with the new revision."
+                )
             return ReleaseMisconfigured(
                 f"{release} was built, but would be broken or unsafe:\n{failure.problem.text}\n"
                 f"{state} Commit changes of the code, and run `flightmode provision` after "

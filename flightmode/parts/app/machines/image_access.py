@@ -180,10 +180,10 @@ def render_removal(at: AppInstance) -> str:
     drop_ins = [*list_drop_ins(at), *([BIND_DROP_IN] if at == PRODUCTION else [])]
     return f"""rm -f {" ".join(drop_ins)} {UNITS}/{_name_repair_unit(at)}
 [ ! -e {UNITS}/{at.containers_unit} ] || systemctl stop {at.containers_unit}
-for each in userns layers layers-spare hidden/proc; do
-    ! mountpoint -q {at.containers_dir}/$each || umount --lazy {at.containers_dir}/$each
+for mount in userns layers layers-spare hidden/proc; do
+    ! mountpoint -q {at.containers_dir}/$mount || umount --lazy {at.containers_dir}/$mount
 done
-for each in {at.images_dir}/*; do rm -f "{at.built_markers_dir}/${{each##*/}}"; done
+for image in {at.images_dir}/*; do rm -f "{at.built_markers_dir}/${{image##*/}}"; done
 rm -rf --one-file-system {UNITS}/{at.containers_unit} {at.containers_dir} {at.image_store_dir}
 rm -f {at.prune_images_script}
 """

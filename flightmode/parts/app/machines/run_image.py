@@ -27,6 +27,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -47,12 +48,21 @@ NETWORK_VARIABLE = "FLIGHTMODE_RUN_IN_NETWORK"
 """The path of `run_in_network.py`.  Only the web server's unit has this variable."""
 USUAL_PORT_VARIABLE = "FLIGHTMODE_USUAL_PORT"
 """On the staging site, the port that an image without `app.image.port` has in production."""
+RELAYED_PORTS_VARIABLE = "FLIGHTMODE_RELAYED_PORTS"
+"""The release check gets it if the web server has a network of its own: the ports that it reaches on the loopback."""
+SHELLS = ("sh", "ash", "dash", "bash")
+INITS = ("tini", "tini-static", "dumb-init", "catatonit")
+"""Init programs, which many images use as their ENTRYPOINT."""
+READS_ARGUMENTS = re.compile("[$][{]?[@*#1]")
+"""Also for `grep -E`.  `release/check/probe/entrypoint.py` can't import it, and has a copy."""
 _COMPLAIN_S = 10.0
 """Seconds until we log that a web server or worker has not been started.  A failed health check shows that log."""
 _IMAGE_COMMAND = "{cmd}"
 _DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _CANNOT_RUN = 127
 _POLL_S = 0.05
+_START_POLL_S = 0.5
+_TCP_LISTEN = "0A"
 _SCRATCH = Path("/var/tmp")
 """The mount point of a private tmpfs, which holds podman's state and the secrets."""
 _SHARED = "/run/flightmode"
@@ -68,9 +78,6 @@ _TIED = ("setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--kill-child", "--m
 """Runs a command in a new PID namespace, whose processes the kernel kills when this process dies."""
 _INIT = "/usr/bin/tini-static"
 """Docker's init.  Podman's own exits with 1 if the program is missing, and not with 127."""
-_SHELLS = ("sh", "ash", "dash", "bash")
-_INITS = ("tini", "tini-static", "dumb-init", "catatonit")
-"""Init programs, which many images use as their ENTRYPOINT."""
 _LONGEST_LINE = 2**13
 """The longest line that is written to podman's --env-file."""
 
@@ -84,7 +91,6 @@ _NEEDS_SHELL = re.compile(r"\s*(\w+=|(exec|cd|set|export|source|\.|eval|ulimit|u
 _SCRIPT_OPTION = re.compile(r"-[a-z]*c")
 """A shell's -c, alone or as in -ec."""
 _READS_FIRST_WORD = re.compile(r"\$\{?0")
-_READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
 _STRICT = "set -e; if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; "
 """Makes a shell stop at the first failure.  Debian 12's sh has no pipefail."""
 
@@ -107,7 +113,7 @@ for word in {entrypoint}; do
     case $word in *.sh) ;; *) head -c 100 "$word" 2>/dev/null | head -n 1 | grep -q '^#!.*sh' || continue ;; esac
     script=$(grep -v '^[[:space:]]*#' "$word")
 done
-if [ -n "$script" ] && ! script_has '[$][{{]?[@*#1]'; then
+if [ -n "$script" ] && ! script_has {reads_arguments}; then
     echo "flightmode: the image's ENTRYPOINT is skipped, because it ignores its arguments." >&2
     exec {shell} {shared}/command
 fi
@@ -128,7 +134,7 @@ status=$?
 : > {shared}/status.$status
 exit $status
 """
-_RUN_PYTHON = f'for each in python python3; do command -v $each >/dev/null && exec $each "$@"; done; echo {NO_PYTHON}'
+_RUN_PYTHON = f'for name in python python3; do command -v $name >/dev/null && exec $name "$@"; done; echo {NO_PYTHON}'
 
 
 @dataclass(frozen=True)
@@ -206,16 +212,19 @@ def merge_environment(image: dict[str, Any], given: dict[str, str], user: str) -
     return {"PATH": _DEFAULT_PATH, **image_variables, **app_variables}
 
 
-def plan_network(image: dict[str, Any], given: dict[str, str]) -> tuple[dict[str, str], list[str]]:
-    """Return the variables to override, and the prefix of podman's command.  Both are empty on the host network."""
-    if NETWORK_VARIABLE not in given:
+def plan_network(mode: str, image: dict[str, Any], given: dict[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Return the variables to override, and the prefix of podman's command, which is empty on the host network."""
+    is_check = mode in ("python", "check") and "PORT" in given
+    if NETWORK_VARIABLE not in given and not is_check:
         return {}, []
     port = str(image.get("port") or given.get(USUAL_PORT_VARIABLE) or given["PORT"])
     if port == given["PORT"]:
         return {}, []
     urls = (given.get(name, "").replace("localhost:", "127.0.0.1:") for name in _SERVICE_VARIABLES)
-    services = {address for url in urls for address in _LOOPBACK_ADDRESS.findall(url)}
-    return {"PORT": port}, [given[NETWORK_VARIABLE], given["PORT"], port, " ".join(sorted(services))]
+    services = sorted({address for url in urls for address in _LOOPBACK_ADDRESS.findall(url)})
+    if is_check:
+        return {RELAYED_PORTS_VARIABLE: " ".join(address.rpartition(":")[2] for address in services)}, []
+    return {"PORT": port}, [given[NETWORK_VARIABLE], given["PORT"], port, " ".join(services)]
 
 
 def plan_start(
@@ -249,7 +258,7 @@ def plan_start(
     inline_script = ""
     if _ends_in_shell(entrypoint[:-1]) and not _READS_FIRST_WORD.search(entrypoint[-1]):
         inline_script = entrypoint[-1]
-        if not _READS_ARGUMENTS.search(inline_script):
+        if not READS_ARGUMENTS.search(inline_script):
             # This is the shell form of ENTRYPOINT.
             _say("the image's ENTRYPOINT is skipped, because it ignores its arguments.")
             return direct_start
@@ -260,6 +269,7 @@ def plan_start(
         inline_script=shlex.quote(inline_script),
         command=command,
         word=shlex.quote(words[0]),
+        reads_arguments=shlex.quote(READS_ARGUMENTS.pattern),
         own_verb=shlex.quote(_match_own_verb(words[0])),
         shell=shell,
         shared=_SHARED,
@@ -348,17 +358,15 @@ def _read_machine_uid() -> int:
 def open_layer(layers: Path) -> Iterator[Path]:
     """Create and lock a directory for a writable layer.  Delete the unlocked ones, whose process was killed.
 
-    It is created on the spare file system if that has more room.  `layer_scan.py` reads the PID and time in its name.
+    It is created on the spare file system if that has more room.  `layer_scan.py` reads the PID in its name.
     """
     areas = sorted(layers.parent.glob(f"{layers.name}*"))
     with _lock(layers, fcntl.LOCK_EX):
-        for earlier in [each for area in areas for each in area.iterdir()]:
+        for earlier in [directory for area in areas for directory in area.iterdir()]:
             with suppress(BlockingIOError, FileNotFoundError), _lock(earlier, fcntl.LOCK_EX | fcntl.LOCK_NB):
                 _delete_layer(earlier)
         try:
-            layer = Path(
-                tempfile.mkdtemp(prefix=f"{os.getpid()}.{time.time():.0f}.", dir=max(areas, key=_measure_room))
-            )
+            layer = Path(tempfile.mkdtemp(prefix=f"{os.getpid()}.", dir=max(areas, key=_measure_room)))
         except OSError as failure:
             if failure.errno != errno.ENOSPC:
                 raise
@@ -370,6 +378,22 @@ def open_layer(layers: Path) -> Iterator[Path]:
     finally:
         _delete_layer(layer)
         os.close(held)
+
+
+def touch_until_started(layer: Path, proof: Path | None, port: int | None) -> None:
+    """Touch the layer until the ENTRYPOINT has started the command, and the web server listens on its port.
+
+    `layer_scan.py` counts `app.start_s` from that time.  After a reboot, a start may wait long for the database.
+    """
+    with suppress(FileNotFoundError):
+        while (proof and not os.path.lexists(proof)) or (port and not _is_listening(port)):
+            time.sleep(_START_POLL_S)
+            os.utime(layer)
+
+
+def _is_listening(port: int) -> bool:
+    rows = (line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines())
+    return any(row[1].endswith(f":{port:04X}") and row[3] == _TCP_LISTEN for row in rows)
 
 
 def _measure_room(area: Path) -> int:
@@ -450,7 +474,8 @@ def _list_container_processes() -> list[_Process]:
     family = list(children.get(os.getpid(), ()))
     for process in family:
         family.extend(children.get(process.pid, ()))
-    return sorted((each for each in family if len(each.inner_pids) > 1), key=lambda each: each.inner_pids[1])
+    contained = (process for process in family if len(process.inner_pids) > 1)
+    return sorted(contained, key=lambda process: process.inner_pids[1])
 
 
 def _find_receivers(process: _Process, number: int, processes: list[_Process]) -> list[int]:
@@ -459,13 +484,13 @@ def _find_receivers(process: _Process, number: int, processes: list[_Process]) -
     A shell without a trap is skipped.  It would exit at once, and end the container in the middle of a worker's
     task.  An init is skipped if it would forward the signal to such a shell.
     """
-    children = [each for each in processes if each.parent_pid == process.pid]
+    children = [other for other in processes if other.parent_pid == process.pid]
     below = [pid for child in children for pid in _find_receivers(child, number, processes)]
     program = os.path.basename(process.arguments[0])
     # A shell catches SIGINT even without a trap, so look at SIGTERM: a script that traps one traps both.
     has_trap = process.catches(signal.SIGTERM if number == signal.SIGINT else number)
-    is_deaf_shell = process.is_recorder or (program in _SHELLS and not has_trap)
-    is_init_of_deaf_shell = program in _INITS and below != [child.pid for child in children]
+    is_deaf_shell = process.is_recorder or (program in SHELLS and not has_trap)
+    is_init_of_deaf_shell = program in INITS and below != [child.pid for child in children]
     return below if children and (is_deaf_shell or is_init_of_deaf_shell) else [process.pid]
 
 
@@ -591,12 +616,14 @@ def list_mounts(mode: str, asked: list[str], user: str, given: dict[str, str]) -
     return mounts
 
 
-def run_container(mode: str, asked: list[str], release: Path, user: str, podman_variables: dict[str, str]) -> int:
+def run_container(
+    mode: str, asked: list[str], release: Path, user: str, podman_variables: dict[str, str], layer: Path | None = None
+) -> int:
     """Run the command, and return its exit status."""
     image = json.loads((release.parent.parent / "images" / release.name).read_bytes())
     given = dict(os.environ)
-    port_variable, in_network = plan_network(image, given)
-    variables = merge_environment(image, given, user) | port_variable
+    network_variables, in_network = plan_network(mode, image, given)
+    variables = merge_environment(image, given, user) | network_variables
     shell = (release / SHELL_FILE).read_text()
     start = plan_start(mode, asked, image, variables, shell, is_job="FLIGHTMODE_JOB" in given)
     shared = _SCRATCH / "shared"
@@ -608,6 +635,10 @@ def run_container(mode: str, asked: list[str], release: Path, user: str, podman_
     tag = f"localhost/release:{release.name}"
     options = [*list_run_options(mode, image, start, mounts), *pass_variables(variables, given, podman_variables)]
     words = [*in_network, "podman", "run", *options, tag, *start.words[1:]]
+    if layer:
+        proof = shared / "started" if start.scripts else None
+        port = int(given["PORT"]) if NETWORK_VARIABLE in given else None
+        threading.Thread(target=touch_until_started, args=(layer, proof, port), daemon=True).start()
     status = _supervise(Container(words, podman_variables, parse_signal(image.get("stop_signal", ""))), start, shared)
     if mode == "build":
         if status == 0:
@@ -642,7 +673,7 @@ def main() -> None:
     if mode == "build":
         sys.exit(run_container(mode, asked, release, user, configure_podman(store, None)))
     with open_layer(release.parent.parent / "containers" / "layers") as layer:
-        status = run_container(mode, asked, release, user, configure_podman(store, layer))
+        status = run_container(mode, asked, release, user, configure_podman(store, layer), layer)
     # Die by the same signal, because systemd treats an exit status such as 143 as a failure.
     if status - 128 in (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGTERM):
         if status - 128 != signal.SIGKILL:

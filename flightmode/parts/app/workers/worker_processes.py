@@ -14,13 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from flightmode.parts.app.machines.run_image import INITS, SHELLS
+
 _UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9_-]+)\.service(?:/|$)", re.M)
-_SHELLS: Final = frozenset(("sh", "ash", "dash", "bash"))
-_INITS: Final = frozenset(("tini", "tini-static", "dumb-init", "catatonit"))
-"""The ENTRYPOINT of many images."""
 _IMAGE_HELPERS: Final = frozenset(("run-image", "entrypoint-wait", "unshare", "podman", "conmon", "podman-init", "cat"))
 """What `machines/run_image.py` starts around a worker."""
-_WRAPPERS: Final = frozenset((*_SHELLS, *_INITS, *_IMAGE_HELPERS, "uv", "tee", "sleep", "worker", "systemd-notify"))
+_WRAPPERS: Final = frozenset((*SHELLS, *INITS, *_IMAGE_HELPERS, "uv", "tee", "sleep", "worker", "systemd-notify"))
 """Programs around a worker that do no work of their own.  The last three guard a lease."""
 _LIBRARIES: Final = {
     "celery": r"celery.*\sworker(?!\S)",
@@ -104,7 +103,7 @@ def find_worker_programs(pids: Mapping[str, Collection[int]]) -> list[WorkerProg
 
 def _is_wrapper(process: _Process) -> bool:
     """A shell that runs a script has the script's name, so its first word counts too."""
-    return process.program in _WRAPPERS or os.path.basename(process.command.partition(" ")[0]) in _SHELLS
+    return process.program in _WRAPPERS or os.path.basename(process.command.partition(" ")[0]) in SHELLS
 
 
 def _find_program(name: str, processes: list[_Process]) -> WorkerProgram | None:

@@ -30,13 +30,11 @@ from flightmode.parts.app.release.check.check_release import (
     build_probe_request,
     describe_setup,
     fetch_image,
-    parse_facts,
-    probe_through_entrypoint,
+    probe_release,
     resolve_image_command,
 )
 from flightmode.parts.app.release.check.probe.facts import ReleaseFacts, ReleaseProbeRequest
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding, has_new_fault, list_definite_faults
-from flightmode.parts.app.release.check.rules.release_findings import judge_release
 from flightmode.parts.app.release.check.steps import pack_probe, run_probe
 from flightmode.parts.app.uploads.findings import check_bucket, require_fit_bucket
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
@@ -190,14 +188,8 @@ async def _probe_settings(
     async def probe(name: str, request: ReleaseProbeRequest) -> RemoteCommandResult:
         return await machines.run_step(name, _ProbeSettings(release, request), settings.environment)
 
-    facts = parse_facts(name, (await probe(name, request)).out)
-    if facts.needs_entrypoint:
-        prepared = await probe_through_entrypoint(machines, [name], request, probe)
-        if isinstance(prepared, ReleaseFinding):
-            return facts, [prepared, *judge_release([facts], setup)]
-        (facts,) = prepared
-        setup = replace(setup, entrypoint=())
-    return facts, judge_release([facts], setup)
+    (facts,), findings = await probe_release(machines, [name], request, setup, probe)
+    return facts, findings
 
 
 def _can_compare(old: ReleaseFacts, new: ReleaseFacts) -> bool:

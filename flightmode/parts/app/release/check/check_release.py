@@ -7,6 +7,7 @@ import shlex
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import dropwhile
 from pathlib import PurePosixPath
 from typing import Final
@@ -23,7 +24,7 @@ from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.health_check import UNSERVED
 from flightmode.parts.app.machines.links import run_on_each
-from flightmode.parts.app.machines.run_image import NO_PYTHON
+from flightmode.parts.app.machines.run_image import INITS, NO_PYTHON
 from flightmode.parts.app.machines.sandbox import compute_entrypoint_s
 from flightmode.parts.app.machines.state import find_running_release
 from flightmode.parts.app.release.archive import read_image
@@ -48,7 +49,6 @@ _LONGEST_TEXT: Final = 500
 _SHORTEST_LOAD_S: Final = 30.0
 _LACKS_PYTHON: Final = re.compile(f"{NO_PYTHON}|exec python3 failed: No such file")
 """The second is what tini says in an image without a shell."""
-_INITS: Final = ("tini", "tini-static", "dumb-init", "catatonit")
 _FACTS = TypeAdapter(ReleaseFacts)
 
 RunProbe = Callable[[str, ReleaseProbeRequest], Awaitable[RemoteCommandResult]]
@@ -74,28 +74,39 @@ async def check_release(
     async def probe(name: str, request: ReleaseProbeRequest) -> RemoteCommandResult:
         return await machines.run_step(name, ProbeRelease(release, request))
 
-    answers = await run_on_each(names, lambda name: probe(name, request))
-    if image is not None and all(_LACKS_PYTHON.search(result.out) for result in answers.values()):
-        return [
-            *image_findings,
-            ReleaseFinding("Could not ask about the application's settings: the image has no Python."),
-        ]
-    facts = [parse_facts(name, result.out) for name, result in answers.items()]
-    if any(each.needs_entrypoint for each in facts) and (admit is None or await admit(image_findings)):
-        prepared = await probe_through_entrypoint(machines, names, request, probe)
-        if not isinstance(prepared, ReleaseFinding):
-            facts = prepared
-            setup = replace(setup, entrypoint=())
-        elif admit is None:
-            # The old ENTRYPOINT may refuse a newer schema.  The faults found without it still count as known.
-            facts = [replace(each, is_exact=True) for each in facts]
-        else:
-            image_findings.append(prepared)
+    admit_image = None if admit is None else partial(admit, image_findings)
+    facts, findings = await probe_release(machines, names, request, setup, probe, admit_image, is_baseline=not admit)
     task_findings = await _compare_tasks(machines, release, request, facts) if setup.workers else []
-    return [*image_findings, *judge_release(facts, setup), *task_findings]
+    return [*image_findings, *findings, *task_findings]
 
 
-async def probe_through_entrypoint(
+async def probe_release(
+    machines: DeployMachines,
+    names: Sequence[str],
+    request: ReleaseProbeRequest,
+    setup: ReleaseSetup,
+    probe: RunProbe,
+    admit: Callable[[], Awaitable[bool]] | None = None,
+    *,
+    is_baseline: bool = False,
+) -> tuple[list[ReleaseFacts], list[ReleaseFinding]]:
+    """Return each machine's facts, and the findings.  If the probe asks for it, repeat it through the ENTRYPOINT.
+
+    If that fails, the first facts stay guesses.  So in a baseline they excuse nothing, and neither does the failure.
+    """
+    answers = await run_on_each(names, lambda name: probe(name, request))
+    facts = [parse_facts(name, result.out) for name, result in answers.items()]
+    if all(_LACKS_PYTHON.search(result.out) for result in answers.values()):
+        return facts, [ReleaseFinding("Could not ask about the application's settings: the image has no Python.")]
+    if not any(answer.needs_entrypoint for answer in facts) or (admit is not None and not await admit()):
+        return facts, judge_release(facts, setup)
+    prepared = await _probe_through_entrypoint(machines, names, request, probe)
+    if isinstance(prepared, ReleaseFinding):
+        return facts, [*([] if is_baseline else [prepared]), *judge_release(facts, setup)]
+    return prepared, judge_release(prepared, replace(setup, entrypoint=()))
+
+
+async def _probe_through_entrypoint(
     machines: DeployMachines, names: Sequence[str], request: ReleaseProbeRequest, probe: RunProbe
 ) -> list[ReleaseFacts] | ReleaseFinding:
     """Return the facts, or why the ENTRYPOINT has not started the probe.  It may migrate, so one machine goes first."""
@@ -172,7 +183,7 @@ def resolve_image_command(setup: ReleaseSetup, image: ImageRelease | None) -> Re
     entrypoint = [word for word in image.entrypoint if word]
     command = list(image.cmd)
     for words in (entrypoint, command):
-        if words and PurePosixPath(words[0]).name in _INITS:
+        if words and PurePosixPath(words[0]).name in INITS:
             words[:] = dropwhile(lambda word: word.startswith("-"), words[1:])
     setup = replace(setup, entrypoint=entrypoint)
     if setup.command != IMAGE_COMMAND:

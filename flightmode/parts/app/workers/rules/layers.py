@@ -46,12 +46,12 @@ def parse_layer_scan(text: str, now_s: float, is_running: Callable[[int], bool])
         scan = json.loads(text)
         if now_s - scan["at_s"] >= _MAX_AGE_S:
             return None
-        running = [each for each in scan["files"][:5] if is_running(int(each["pid"]))]
+        running = [layer for layer in scan["files"][:5] if is_running(int(layer["pid"]))]
         full = scan["full"]
         is_full = full and (not full["pid"] or is_running(int(full["pid"])))
         restart = scan["restart"]
         return LayersReport(
-            tuple(LayerFiles(_parse_text(each["unit"]), parse_local_files(each)) for each in running),
+            tuple(LayerFiles(_parse_text(layer["unit"]), parse_local_files(layer)) for layer in running),
             _parse_full_layers(full) if is_full else None,
             _parse_full_layers(restart) if restart and now_s - restart["at_s"] < RESTART_REPORTED_S else None,
         )

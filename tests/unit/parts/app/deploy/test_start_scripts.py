@@ -94,14 +94,27 @@ async def test_a_fault_behind_the_entrypoint_stops_a_deploy_before_app_migrate(s
     error = (await starts.deploy("b")).error
     assert error is not None
     assert (error.code, "Its ENTRYPOINT has run" in error.message) == (ReleaseMisconfigured.code, True)
+    assert "the running release can't restart" in error.message
     assert starts.cluster.cluster.story == "build ams, build fra"
 
 
-async def test_a_known_fault_stops_nothing_even_if_the_old_entrypoint_fails_now(starts: Starts) -> None:
+@pytest.mark.parametrize(("old", "is_excused"), [(DEBUG, True), ({}, False), (None, False)])
+async def test_only_a_fault_behind_the_old_entrypoint_excuses_a_new_one(
+    starts: Starts, old: dict[str, bool] | None, is_excused: bool
+) -> None:
     await starts.deploy("a")
     starts.direct |= DEBUG
-    starts.prepared = {"a": None, "b": DEBUG}
-    assert (await starts.deploy("b")).error is None
+    starts.prepared = {"a": old, "b": DEBUG}
+    assert ((await starts.deploy("b")).error is None) == is_excused
+
+
+async def test_an_old_entrypoint_that_is_killed_does_not_excuse_a_new_one(
+    starts: Starts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await starts.deploy("a")
+    monkeypatch.setattr(check_release, "time", SimpleNamespace(monotonic=iter(range(0, 9999, 120)).__next__))
+    starts.prepared = {"a": None, "b": None}
+    assert (await starts.deploy("b")).error is not None
 
 
 async def test_the_entrypoint_of_a_refused_image_does_not_run(starts: Starts) -> None:

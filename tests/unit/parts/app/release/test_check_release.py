@@ -16,12 +16,19 @@ from flightmode.errors import BuildFailed, ReleaseMisconfigured
 from flightmode.model.app.image_release import ImageRelease
 from flightmode.parts.app.deploy import rollout
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
+from flightmode.parts.app.machines import run_image
 from flightmode.parts.app.machines.sandbox import render_log_excerpt
 from flightmode.parts.app.machines.state import Problem, Problems
+from flightmode.parts.app.project.draft.image_commands import RUNS_ARGUMENTS
 from flightmode.parts.app.project.rules.build_failures import NO_PYTHON, explain_build
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.check_release import parse_facts, resolve_image_command
-from flightmode.parts.app.release.check.probe.entrypoint import prepares_any_command
+from flightmode.parts.app.release.check.probe.entrypoint import (
+    READS_ARGUMENTS,
+    follow_start,
+    may_run_entrypoint,
+    prepares_any_command,
+)
 from flightmode.parts.app.release.check.probe.facts import (
     MARK,
     DatabaseFact,
@@ -162,6 +169,36 @@ def test_only_an_entrypoint_that_surely_starts_the_check_is_run(tmp_path: Path, 
     request = ReleaseProbeRequest("serve", [], "", "", False, 1, [f"{tmp_path}/start"], is_image_command=True)
     assert prepares_any_command(request) == is_run
     assert not prepares_any_command(replace(request, entrypoint=["gunicorn", "shop.wsgi"]))
+
+
+@pytest.mark.parametrize("migration", ["alembic upgrade head", "uv run flask db upgrade", "sh {folder}/prestart.sh"])
+def test_an_entrypoint_that_runs_alembic_is_followed_and_migrates_nothing(tmp_path: Path, migration: str) -> None:
+    (tmp_path / "prestart.sh").write_text("python -m alembic upgrade head")
+    setup = f'set -e\ncd "$(dirname "$0")"\nexport MODE=live\n{migration.format(folder=tmp_path)}'
+    (tmp_path / "start").write_text(f'#!/bin/sh\n{setup}\necho "starting $@"\nexec "$@"\n')
+    request = ReleaseProbeRequest("python app/main.py", [], "", "", False, 1, [f"{tmp_path}/start"])
+    script = follow_start(request, "echo $PWD $MODE")
+    assert script is not None
+    assert (may_run_entrypoint(request), script.is_exact) == (False, True)
+    assert subprocess.check_output(["sh", "-c", script.text], text=True) == f"{tmp_path} live python app/main.py\n"
+    (tmp_path / "start").write_text('#!/bin/sh\npython manage.py migrate\nexec "$@"\n')
+    assert may_run_entrypoint(request)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        *((line, True) for line in ('"$@"', "exec ${@} 2>&1", 'exec uv run "$@"', 'exec /sbin/gosu app "$@"')),
+        *((line, False) for line in ('exec gunicorn a "$@"', 'echo "$@"', "exec gunicorn a")),
+    ],
+)
+def test_init_and_the_probe_agree_whether_a_script_runs_its_arguments(line: str, expected: bool) -> None:
+    request = ReleaseProbeRequest("serve", [], "", "", False, 1, ["sh", "-c", f"prepare\n{line}"])
+    assert (bool(RUNS_ARGUMENTS.search(request.entrypoint[2])), prepares_any_command(request)) == (expected, expected)
+
+
+def test_the_probe_and_the_runtime_skip_the_same_entrypoints() -> None:
+    assert READS_ARGUMENTS == run_image.READS_ARGUMENTS
 
 
 def test_machines_must_have_the_same_key() -> None:

@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import socket
 import subprocess
 import sys
 from dataclasses import asdict, replace
@@ -14,11 +15,13 @@ import flask
 import pytest
 import sqlalchemy
 
+from flightmode.parts.app.machines.run_image import plan_network
 from flightmode.parts.app.release.archive import IMAGE_FILE
 from flightmode.parts.app.release.check.check_release import parse_facts
 from flightmode.parts.app.release.check.probe import ask_databases, ask_queues, project_files
 from flightmode.parts.app.release.check.probe.ask_folders import ask_folders
 from flightmode.parts.app.release.check.probe.ask_keys import ask_keys
+from flightmode.parts.app.release.check.probe.ask_loopback import ask_mail_server
 from flightmode.parts.app.release.check.probe.facts import (
     DatabaseFact,
     FolderFact,
@@ -88,6 +91,44 @@ def test_the_clusters_url_may_name_a_driver(
     process.settings["url"] = f"postgres://{host}"
     ask_databases.ask_databases(process)
     assert [database.outcome for database in process.facts.databases] == [outcome]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "count"),
+    [
+        ("POSTGRES_ASYNC_PREFIX", "postgresql+asyncpg://", 0),
+        ("SQLITE_SYNC_PREFIX", "sqlite:///", 0),
+        ("DATABASE_URI", "sqlite://", 1),
+        ("STORE", "sqlite:///shop.db", 1),
+    ],
+)
+def test_a_scheme_alone_is_no_database(process: LoadedProcess, name: str, value: str, count: int) -> None:
+    process.given["DATABASE_URL"] = "postgresql://here"
+    process.settings[name] = value
+    ask_databases.ask_databases(process)
+    assert len(process.facts.databases) == count
+
+
+@pytest.mark.parametrize(
+    ("image_port", "is_relayed", "expected"),
+    [(80, False, ["stop: the broker", "warn: EMAIL_HOST"]), (80, True, []), (8000, False, []), (None, False, [])],
+)
+def test_a_server_on_the_loopback_is_named_behind_a_fixed_port(
+    process: LoadedProcess, image_port: int | None, is_relayed: bool, expected: list[str]
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = server.getsockname()[1]
+        given = {"PORT": "8000", "QUEUE_URL": f"redis://localhost:{port if is_relayed else 1}/0"}
+        variables, in_network = plan_network("python", {"port": image_port}, given)
+        process.given |= variables
+        process.settings = {"EMAIL_HOST": "localhost", "EMAIL_PORT": str(port)}
+        process.settings |= {"SMTP_SERVER": "localhost", "SMTP_PORT": closed.getsockname()[1]}
+        ask_queues._ServiceCalls(process).call_url("the broker", "queue", f"amqp://127.0.0.1:{port}", is_needed=True)
+        ask_mail_server(process)
+    lines = judge(process.facts).splitlines()
+    assert [line.partition(" is port ")[0] for line in lines if not line.startswith(" ")] == expected
+    assert in_network == []
 
 
 def test_uploads_to_an_unknown_folder_are_named(process: LoadedProcess, tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from typing import Callable
 from .ask_databases import ask_databases
 from .ask_folders import ask_folders
 from .ask_keys import ask_keys
+from .ask_loopback import ask_mail_server
 from .ask_queue_addresses import ask_queue_addresses
 from .ask_queues import ask_queues
 from .ask_tasks import ask_tasks
@@ -31,6 +32,7 @@ _QUESTIONS = {
     "WebSockets": ask_websockets,
     "the queues' addresses": ask_queue_addresses,
     "queues and caches": ask_queues,
+    "the mail server": ask_mail_server,
     "Celery's tasks": ask_tasks,
 }
 

@@ -151,7 +151,9 @@ def _list_urls(process: LoadedProcess) -> Iterator[_Target]:
     """Yield the addresses in the settings, for an application that connects later."""
     for name, value in {**process.constants, **process.settings}.items():
         match = re.match(r"(postgres|sqlite|mysql)[\w+]*://(.*)", value) if type(value) is str else None
-        if match and "test" not in name.lower():
+        # A scheme alone is a prefix, from which the application makes its URL.
+        is_address = match and (match[2].strip("/") or name.lower().endswith(("url", "uri", "dsn")))
+        if match and is_address and "test" not in name.lower():
             kind = match[1].replace("postgres", "postgresql")
             # Each driver has its own options.
             identify = partial(_identify_url, f"postgresql://{match[2].partition('?')[0]}")

@@ -30,7 +30,7 @@ def ask_folders(process: LoadedProcess) -> None:
         _ask_named_folders(process)
     is_named = process.facts.folders or any(subject.startswith("uploads") for subject in process.facts.unasked)
     if not is_named and any(_UPLOAD_HELPERS & {*names} for names in process.list_own_modules().values()):
-        process.facts.unasked.append("uploads: no setting names their folder, and the project's can't keep them")
+        process.facts.unasked.append("uploads: the code seems to accept them, but no setting names their folder")
     _ask_missing_folders(process)
 
 

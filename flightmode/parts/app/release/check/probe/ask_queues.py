@@ -11,6 +11,7 @@ from importlib.util import find_spec
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
+from .ask_loopback import note_if_cut_off
 from .facts import QueueFact, ServiceFact
 from .loaded_process import LoadedProcess, find_class
 
@@ -91,6 +92,8 @@ class _ServiceCalls:
             text = f"port {address['port']}: {self._process.describe_error(error)}"
             is_wrong = is_local and not is_ours
             self._process.facts.services.append(ServiceFact(setting, role, text, is_needed and is_wrong, is_wrong))
+        else:
+            note_if_cut_off(self._process, setting, address["host"], address["port"], is_needed=is_needed)
 
 
 def _find_global(process: LoadedProcess, wanted: object) -> tuple[str, str]:

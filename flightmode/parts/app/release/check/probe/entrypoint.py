@@ -7,11 +7,13 @@ import shlex
 from pathlib import Path
 
 from .facts import ReleaseProbeRequest
-from .server_command import ProbeScript, count_nesting, replace_server, split_commands
-from .start_files import read_script
+from .server_command import ProbeScript, count_nesting, follow_script, replace_server, split_commands
+from .start_files import read_script, read_start_text
 
+READS_ARGUMENTS = re.compile("[$][{]?[@*#1]")
+"""As in `machines/run_image.py`, which skips an ENTRYPOINT that does not."""
 _ALL_ARGUMENTS = re.compile(r'"?\$\{?[@*]\}?"?')
-_READS_ARGUMENTS = re.compile(r"\$\{?[@*#1]")
+_RUNS_ALEMBIC = re.compile(r"\balembic\b|\b(db|database) +(upgrade|migrate)\b")
 _BRANCHES = re.compile(r"\$\{?[#1]")
 _DETACHES = re.compile(r"(?<!&)&[\s)]|--(detach|daemon)|\bcelery .* -D\b|\b(multi|service \S+) start\b|\bsupervisord\b")
 _FUNCTION = re.compile(r"(?ms)^(function +[\w-]+ *(\(\))?|[\w-]+ *\(\))\s*\{ *\n.*?^\}")
@@ -29,6 +31,24 @@ def _read_entrypoint_script(entrypoint: list[str]) -> str:
     return next(filter(None, map(read_script, entrypoint)), "")
 
 
+def _starts_arguments(words: list[str]) -> bool:
+    launcher = "".join(f"{Path(word).name} " for word in words[:-1])
+    return bool(_ALL_ARGUMENTS.fullmatch(words[-1]) and _LAUNCHER.fullmatch(launcher))
+
+
+def may_run_entrypoint(request: ReleaseProbeRequest) -> bool:
+    """Whether the check should go through the ENTRYPOINT.
+
+    One that runs Alembic is only followed.  If the release were refused after its migration, the running one could
+    not restart, because its own Alembic fails at a revision that it does not know.
+    """
+    return prepares_any_command(request) and not _runs_alembic(request)
+
+
+def _runs_alembic(request: ReleaseProbeRequest) -> bool:
+    return bool(_RUNS_ALEMBIC.search(read_start_text(shlex.join(request.entrypoint))))
+
+
 def prepares_any_command(request: ReleaseProbeRequest) -> bool:
     """Whether the ENTRYPOINT is a script that runs the same setup for every command, and then starts the command.
 
@@ -41,10 +61,8 @@ def prepares_any_command(request: ReleaseProbeRequest) -> bool:
     nesting = 0
     for words in split_commands(top_level):
         nesting += count_nesting(words)
-        if not nesting and _ALL_ARGUMENTS.fullmatch(words[-1]):
-            launcher = "".join(f"{Path(word).name} " for word in words[:-1])
-            if _LAUNCHER.fullmatch(launcher):
-                return True
+        if not nesting and _starts_arguments(words):
+            return True
     return False
 
 
@@ -59,8 +77,17 @@ def follow_start(request: ReleaseProbeRequest, probe: str) -> ProbeScript | None
         return command_script
     entrypoint = shlex.join(request.entrypoint)
     script = _read_entrypoint_script(request.entrypoint)
-    if script and not _READS_ARGUMENTS.search(script):
+    if script and not READS_ARGUMENTS.search(script):
         return replace_server(entrypoint, probe, Path()) if request.is_image_command else command_script
     if script and command_script:
-        return ProbeScript(command_script.text, is_exact=False)
+        is_followed = prepares_any_command(request) and _runs_alembic(request)
+        followed = _follow_setup(request, script, probe) if is_followed else None
+        return followed or ProbeScript(command_script.text, is_exact=False)
     return replace_server(f"{entrypoint} {request.command}", probe, Path())
+
+
+def _follow_setup(request: ReleaseProbeRequest, script: str, probe: str) -> ProbeScript | None:
+    """Follow the ENTRYPOINT like a start script that ends with the command."""
+    *_, arguments = _ALL_ARGUMENTS.finditer(script)
+    name = next(filter(read_script, request.entrypoint), "sh")
+    return follow_script(script[: arguments.start()] + request.command, [shlex.quote(name)], probe, Path())

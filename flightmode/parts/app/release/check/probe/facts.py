@@ -10,6 +10,8 @@ MARK = "flightmode-facts "
 """Begins the line with the answer."""
 CLUSTER_URL_VARIABLE = "FLIGHTMODE_DATABASE_URL"
 """Keeps Flightmode's DATABASE_URL, which an ENTRYPOINT may replace."""
+RELAYED_PORTS_VARIABLE = "FLIGHTMODE_RELAYED_PORTS"
+"""`machines/run_image.py` sets it if the web server reaches only these ports of the machine's loopback."""
 READ_ONLY_OPTION = "-c default_transaction_read_only=on"
 """In PGOPTIONS while the application loads."""
 
@@ -102,6 +104,15 @@ class ServiceFact:
 
 
 @dataclass
+class LoopbackFact:
+    """A server on the machine's loopback, which the web server can't reach from a network of its own."""
+
+    setting: str
+    port: int
+    is_needed: bool
+
+
+@dataclass
 class QueueFact:
     """A task queue, with the command that would work on it."""
 
@@ -157,6 +168,7 @@ class ReleaseFacts:
     storage_settings: list[str] = field(default_factory=list)
     """Which of Django's settings for storages the project has set."""
     services: list[ServiceFact] = field(default_factory=list)
+    cut_off_servers: list[LoopbackFact] = field(default_factory=list)
     queues: list[QueueFact] = field(default_factory=list)
     tasks: list[str] | None = None
     """The names of its Celery tasks.  None if they are unknown."""

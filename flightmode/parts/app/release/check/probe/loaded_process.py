@@ -11,14 +11,17 @@ from types import FrameType
 from typing import Any
 from urllib.parse import unquote
 
-from .facts import ReleaseFacts, ReleaseProbeRequest, VariableFact
+from .facts import RELAYED_PORTS_VARIABLE, ReleaseFacts, ReleaseProbeRequest, VariableFact
 from .project_files import is_image
 
 _READERS = re.compile(
     r"os|_?collections.*|environs?|decouple|starlette|configurations|dj_\w+|django_\w*(url|heroku)|env\w+"
 )
 """The packages that read a variable on behalf of their caller."""
-_PUBLIC = ("_", "HOME", "PWD", "OLDPWD", "USER", "LOGNAME", "VIRTUAL_ENV", "PYTHONPATH", "DJANGO_SETTINGS_MODULE")
+_PUBLIC = (
+    *("_", "HOME", "PWD", "OLDPWD", "USER", "LOGNAME", "VIRTUAL_ENV", "PYTHONPATH", "DJANGO_SETTINGS_MODULE"),
+    RELAYED_PORTS_VARIABLE,
+)
 _STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
 _INSTALLED = re.compile(r"/(site|dist)-packages/|/sitecustomize\.py$")
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from .entrypoint import follow_start, prepares_any_command
+from .entrypoint import follow_start, may_run_entrypoint
 from .facts import MARK, READ_ONLY_OPTION, ReleaseFacts, ReleaseProbeRequest
 from .server_command import ProbeScript, find_shell
 from .start_files import (
@@ -42,7 +42,7 @@ def main() -> None:
         _answer_as_child(Path(sys.argv[2]), sys.argv[3:])
     request = ReleaseProbeRequest(**json.loads(sys.argv[1]))
     facts = _collect_facts(request)
-    facts["needs_entrypoint"] = not request.runs_entrypoint and prepares_any_command(request)
+    facts["needs_entrypoint"] = not request.runs_entrypoint and may_run_entrypoint(request)
     # The ENTRYPOINT's output may lack its last line break.
     print(f"\n{MARK}{json.dumps(facts)}")
 

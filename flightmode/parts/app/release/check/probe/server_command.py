@@ -127,7 +127,12 @@ def _enter_script(words: list[str], probe: str, directory: Path, depth: int) -> 
             text = (path if path.exists() or "/" in name else Path(shutil.which(name) or path)).read_text()
         except (OSError, ValueError):
             return None
+    return follow_script(text, rest, probe, directory, depth)
+
+
+def follow_script(text: str, words: list[str], probe: str, directory: Path, depth: int = 0) -> ProbeScript | None:
+    """Like `replace_server`, for a script that has a shell of its own.  `words` are its name and its arguments."""
     inner = replace_server(re.sub(r"BASH_SOURCE(\[0\])?", "0", text), probe, directory, depth + 1)
     if inner is None:
         return None
-    return ProbeScript(" ".join([*find_shell(), shlex.quote(inner.text), *rest]), inner.is_exact)
+    return ProbeScript(" ".join([*find_shell(), shlex.quote(inner.text), *words]), inner.is_exact)

@@ -74,6 +74,10 @@ _UNUSED_FIELDS: Final = (
     "Or, if no file is ever stored that way, deploy once with --despite-findings. "
     "Later deploys only warn, until a release adds another file field."
 )
+_LOOPBACK_REMEDIES: Final = (
+    "Let that server listen on the machine's private address too, and give the application that address.",
+    "Or let the image listen on $PORT, and remove `port` from [app.image].",
+)
 _SHOWN_FIELDS: Final = 20
 _SHOWN_ASSETS: Final = 5
 _LONGEST_ASSET_TEXT: Final = 200
@@ -381,6 +385,11 @@ def _judge_services(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Releas
     for setting in facts.queues_at_cache if setup.cache_evicts and not facts.missing else ():
         text = f"{setting} is in the database of CACHE_URL, where a full cache can drop results, jobs and locks."
         yield ReleaseFinding(text, suggest_queue_move(setting, facts), True)
+    for server in facts.cut_off_servers:
+        text = (
+            f"{server.setting} is port {server.port} of localhost, which the web server can't reach from its network."
+        )
+        yield ReleaseFinding(text, _LOOPBACK_REMEDIES, server.is_needed)
     for service in facts.services:
         text = f"{service.setting} does not answer on {service.error}."
         if not service.has_wrong_address:
