@@ -148,7 +148,7 @@ class Application(Section):
         "a folder is relative to the image's WORKDIR, or absolute.",
     )
     lock_timeout_s: float = seconds_field(
-        5.0, 0.1, 600, "How long a migration may wait for a lock, while customers wait behind it."
+        2.0, 0.1, 600, "How long a migration may keep customers waiting, before it is rolled back."
     )
     start_s: float = seconds_field(START_S, 1, 3600, "How long a release may take to become healthy.")
     stop_s: float = seconds_field(30.0, 1, 3600, "How long the web server may take to stop. Workers have longer.")

@@ -16,6 +16,7 @@ The smaller processes, and what happens when one dies:
     the cache's evictor      A shell loop restarts it.  Meanwhile a full cache refuses writes.
     the release conductor    A steward starts another one, which continues the deploy.
     the release runner       The deploy continues without that machine, or is given up.
+    a migration's guard      PostgreSQL rolls the open transaction back, and the deploy fails.
     a drill's fault runner   systemd undoes the fault at once.  The kernel ends a partition on time in any case.
     flightmode-scheduler     systemd restarts it.  Meanwhile HAProxy sends requests straight to the application.
     flightmode-wal           systemd restarts it.  Commits that wait for the witness continue after a second.

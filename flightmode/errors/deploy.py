@@ -37,7 +37,7 @@ class BuildFailed(ProvisionError):
 
 
 class MigrationFailed(ProvisionError):
-    """`app.migrate` has failed. No machine got the release."""
+    """`app.migrate` has failed, or has kept customers waiting. No machine got the release. See docs/how-to/migrations.md."""
 
     code = "FM823"
     exit_status = 65

@@ -18,11 +18,12 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
+from flightmode.parts.app.deploy.migration_steps import run_migration
 from flightmode.parts.app.deploy.provision import settings_scripts as app_commands
 from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.run import scripts as one_off_scripts
 from flightmode.parts.app.deploy.staging import site_files
-from flightmode.parts.app.deploy.steps import run_migration, stop_app, switch_release
+from flightmode.parts.app.deploy.steps import stop_app, switch_release
 from flightmode.parts.app.machines import disk_scripts, lock_scripts
 from flightmode.parts.app.machines.image_access import render_prepare_script
 from flightmode.parts.app.machines.steps import HashArchives, Inspect, SaveRecord

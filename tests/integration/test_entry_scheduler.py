@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
@@ -15,6 +16,11 @@ from yarl import URL
 
 from chaos.entries import DOMAIN
 from flightmode.model.web import scheduler
+from flightmode.model.web.entry import EntryRequests, MachineDrain
+from flightmode.parts.entry.haproxy import request_hold
+from flightmode.parts.entry.haproxy.master_socket import HaproxyMaster
+from flightmode.parts.entry.haproxy.rules.config import LOCAL
+from flightmode.remote.system_python import module_source_argv
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.integration.scheduler_orders import command, read_report, until_requests, until_scheduled
 from tests.wait import WAIT_S, until
@@ -82,6 +88,56 @@ async def test_held_requests_start_when_the_hold_ends(tmp_path: Path) -> None:
         assert bed.apps["web1"].seen == []
         await command(bed, "web1", "hold 0")
         assert [answer.status for answer in await asyncio.gather(*held)] == [200, 200]
+
+
+async def change_hold(bed: Bed, machine: str, *words: str) -> str:
+    run_dir = bed.entries[machine].settings.run_dir
+    argv = [*module_source_argv(request_hold), str(run_dir), f"{run_dir}/hold", *words]
+    return (await asyncio.to_thread(subprocess.check_output, argv, text=True)).strip()
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+async def test_a_deploys_hold_outlasts_the_restart_of_every_application(tmp_path: Path, is_drained: bool) -> None:
+    async with start_site(tmp_path, machines=2) as bed:
+        if is_drained:
+            await bed.order("web1", EntryRequests(drains=(MachineDrain("web1", app_only=True),)))
+        await until_scheduled(bed, "web2")
+        for machine, app in bed.apps.items():
+            assert await change_hold(bed, machine, "hold", "1") == "0"
+            await app.stop()
+
+        async def is_down() -> bool:
+            for machine in bed.apps:
+                await change_hold(bed, machine, "renew")
+            masters = (HaproxyMaster(Path(bed.entries[machine].settings.run_dir)) for machine in bed.apps)
+            rows = [(await master.read_worker_stats()).current.rows[LOCAL] for master in masters]
+            return all(row.status.startswith("DOWN") for row in rows)
+
+        await until(is_down, "both entries have seen their application stop")
+        held = [send(bed, "/"), send(bed, "/order", "POST", data=b"order")]
+        holder = "web2" if is_drained else "web1"
+
+        async def count_waiting() -> int:
+            return (await read_report(bed, holder))["waiting"]
+
+        await until(count_waiting, "both requests wait", equals=2)
+        for machine, app in bed.apps.items():
+            await app.start()
+            await change_hold(bed, machine, "end")
+            await change_hold(bed, machine, "renew")
+        assert [answer.status for answer in await asyncio.gather(*held)] == [200, 200]
+        assert (await bed.ask("web1")).status == 200
+
+
+async def test_a_deploys_pause_shows_the_maintenance_page_and_counts_the_running_requests(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        running = send(bed, "/wait")
+        await until_requests(bed, running=1, waiting=0)
+        assert await change_hold(bed, "web1", "pause", "0.1") == "1"
+        assert (await bed.ask("web1")).status == 503
+        await change_hold(bed, "web1", "end")
+        assert (await bed.ask("web1")).status == 200
+        running.cancel()
 
 
 async def test_a_client_gives_no_command_and_the_application_sees_no_header(tmp_path: Path) -> None:

@@ -50,6 +50,9 @@ Without = Annotated[
 DespiteFindings = Annotated[
     bool, typer.Option("--despite-findings", help="Deploy despite broken or unsafe settings, or missing files.")
 ]
+Pause = Annotated[
+    bool, typer.Option("--pause", help="Show visitors the maintenance page, so that a migration may take any time.")
+]
 FromImage = Annotated[
     str | None,
     typer.Option("--image", metavar="REF", help="Deploy this image from a registry. It is fetched here, with skopeo."),
@@ -72,6 +75,7 @@ def deploy(
     image: FromImage = None,
     staging: ToStaging = False,
     despite_findings: DespiteFindings = False,
+    pause: Pause = False,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
@@ -93,15 +97,17 @@ def deploy(
     report = make_progress_printer(json=json, words=err)
     is_command = any("{host}" in word or "{name}" in word for word in words)
     _refuse_wrong_options(words, is_command=is_command, commit=commit, staging=staging, without=left_out)
+    if pause and (is_command or staging):
+        raise RequestWrong("--pause is for the migration of app.migrate in production", hint="flightmode deploy --help")
     pack = partial(_pack, words, commit, _parse_image(image, words, commit), report)
     if access := choose_ci_access(context):
         _refuse_what_needs_ssh(is_command=is_command, staging=staging)
-        ci = CiOrders(access, report, left_out, during_flight)
+        ci = CiOrders(access, report, left_out, during_flight, pause)
         packing = run_cancellable(ci.fetch_packing_settings())
         with pack(packing.app, lambda: packing.architecture) as packed:
             _print_result(*_run_timed(ci.deploy_commit(packed, despite_findings=despite_findings)), json=json)
         return
-    deployer = Deployer(load_cluster_dir(config), report, left_out)
+    deployer = Deployer(load_cluster_dir(config), report, left_out, pauses=pause)
     owner = OwnerOrders(deployer, during_flight)
     if is_command:
         _carry_out(owner, partial(deployer.deploy_by_command, words), json=json)

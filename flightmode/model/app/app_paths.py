@@ -150,6 +150,11 @@ class AppInstance:
         return f"{self.root}/migrated"
 
     @property
+    def incompatible_marker(self) -> str:
+        """Names the last attempt whose migration has left a schema that the earlier releases don't fit."""
+        return f"{self.root}/incompatible"
+
+    @property
     def environment_file(self) -> str:
         return f"{self.directory}/environment"
 

@@ -88,6 +88,8 @@ class OrderRequest:
     """What a steward has seen."""
     gives_up: bool = False
     """Whether a rollback only gives up a deploy or a restart.  Without `release`, it goes to the wanted one."""
+    pauses: bool = False
+    """Whether visitors get the maintenance page while a deploy migrates and switches."""
 
 
 @dataclass(frozen=True, slots=True)

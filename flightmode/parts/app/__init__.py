@@ -1,10 +1,11 @@
 """The user's application: from a commit to running processes, on two or more machines.
 
-The six subjects, each with its own guide.  One imports only those below it, which import-linter checks.
+The seven subjects, each with its own guide.  One imports only those below it, which import-linter checks.
   deploy/     changes the release on all machines without downtime, and rolls a bad one back
   release/    packs a commit or an image, builds it on each machine, and checks it before it starts
   workers/    restarts background workers without killing a task, and notices those that crash or stall
   machines/   sends *steps* (typed shell commands) to a machine, and renders its systemd units and sandbox
+  migration/  guards `app.migrate`, so that customers neither queue behind it nor meet a schema their code doesn't fit
   project/    reads the files of a commit without running them: the plan of its build, and the draft for `init`
   uploads/    gives the application the bucket of [uploads], and checks that bucket
 The table [app] of flightmode.toml turns them all on, and `hooks/` adds them to the core.

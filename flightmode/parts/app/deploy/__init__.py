@@ -11,7 +11,8 @@ The flow
     BUILD              Build the release on each machine that lacks it.
     COPY_STATIC_FILES  Give every machine the static files.
     CHECK_RELEASE      Load the release without serving it, and check its settings.
-    MIGRATE            Run the migration, on one machine.
+    MIGRATE            Run the migration, on one machine.  ../migration/__init__.py explains its guard.
+    SWITCH_ALL         Only if the old release doesn't fit the new schema: switch all machines while requests wait.
     CHECK_HEALTH       See which machines are healthy.  Those that serve no customers go first.
     Then, for one machine after another:
       DRAIN            Keep new requests away, and wait for the running ones.
@@ -51,7 +52,8 @@ After a crash
 
 Reading order
   rollout.py           carries out the steps above, which rules/next_step.py chooses
-  steps.py             the shell commands of MIGRATE and SWITCH
+  steps.py             the shell commands of SWITCH
+  guarded_migration.py MIGRATE, and the hold of requests and workers.  migration_steps.py has their shell commands
   drains.py            DRAIN and UNDRAIN
   findings_gate.py     which findings of CHECK_RELEASE stop a deploy
   failure_report.py    the error of a failed rollout

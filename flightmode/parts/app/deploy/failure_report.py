@@ -10,10 +10,16 @@ from flightmode.config.derived.derived_values import describe_machines, login_of
 from flightmode.errors import BuildFailed, FlightmodeError, MigrationFailed, ReleaseMisconfigured, ReleaseUnhealthy
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.operations.local.logins import format_ssh_arguments
-from flightmode.parts.app.deploy.rules.next_step import DeployFailure, DeployProgress, DeployStepKind
+from flightmode.parts.app.deploy.rules.next_step import (
+    DeployFailure,
+    DeployProgress,
+    DeployStepKind,
+    keeps_failed_release,
+)
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.health_check import TIMED_OUT
 from flightmode.parts.app.machines.state import AssetProblem
+from flightmode.parts.app.migration.events import find_stop
 from flightmode.parts.app.project.rules.build_failures import FailureExplanation, explain_build, explain_migration
 from flightmode.parts.app.release.archive import list_paths
 from flightmode.parts.app.release.builder import ReleaseBuilder
@@ -27,6 +33,7 @@ _PART_OF_THE_BUILD: Final = (DeployStepKind.BUILD, DeployStepKind.COPY_STATIC_FI
 _RUN_APPLICATION: Final = (
     DeployStepKind.BUILD,
     DeployStepKind.MIGRATE,
+    DeployStepKind.SWITCH_ALL,
     DeployStepKind.SWITCH,
     DeployStepKind.CHECK_HEALTH,
 )
@@ -48,6 +55,8 @@ class FailureReport:
     """The findings of the release check that may explain a failed build, migration or start."""
     has_run_entrypoint: bool = False
     """Whether the release check has run the image's ENTRYPOINT."""
+    incompatible: str = ""
+    """What the migration has committed that the old release doesn't fit."""
 
     def build_error(self) -> FlightmodeError:
         """Return the error with which the command ends."""
@@ -77,6 +86,10 @@ class FailureReport:
             )
         if failure.kind in _PART_OF_THE_BUILD:
             return self._quote_output(BuildFailed, f"{release} could not be built", self._explain_build())
+        if failure.kind is DeployStepKind.MIGRATE and (stop := find_stop(failure.problem.text)):
+            cause, remedy = stop
+            lines = [f"the migration of {release} was stopped on {failure.machine}: {cause}.", remedy]
+            return MigrationFailed("\n".join((*lines, *self._list_left_releases())), hint="flightmode explain FM823")
         if failure.kind is DeployStepKind.MIGRATE:
             paths = list_paths(self.builder.archive if self.builder else None)
             explanation = explain_migration(failure.problem.text, paths)
@@ -151,6 +164,11 @@ class FailureReport:
             if machine.name in progress.taken_back and (problem := progress.problems.get(machine.name)):
                 ending = f", but that fails too: {problem.text.splitlines()[0]}"
             lines.append(f"{machine.name} has {machine.current or 'no release'}{ending}")
+        if keeps_failed_release(self.machines.record, self.machines.present, progress):
+            lines.append("It was not taken back, because it serves pages, and the old release may not fit the schema.")
+            lines.append("Deploy a repair. To go back in spite of that, run `flightmode rollback`.")
+        elif self.incompatible:
+            lines.append(f"A committed migration {self.incompatible}, so the old release may fail. Deploy a repair.")
         return lines
 
 

@@ -35,6 +35,8 @@ class Deployer:
     report: Report
     without: Sequence[str] = ()
     connect: Connect = connect_by_ssh
+    pauses: bool = False
+    """Whether a deploy has `--pause`."""
 
     def refuse_without_app(self) -> None:
         """Raise RequestWrong if Flightmode does not run the application."""
@@ -52,7 +54,12 @@ class Deployer:
             digest = compute_digest(packed.archive)
             release = await change.choose_free_name(packed.release, digest)
             return await change.deploy(
-                release, digest, packed.archive, may_stop_at_findings=not despite_findings, read_chunk=packed.read_chunk
+                release,
+                digest,
+                packed.archive,
+                may_stop_at_findings=not despite_findings,
+                read_chunk=packed.read_chunk,
+                pauses=self.pauses,
             )
 
     async def rollback(self, to: str = "") -> DeployResult:

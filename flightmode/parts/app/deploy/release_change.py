@@ -67,6 +67,7 @@ class ReleaseChange:
         may_stop_at_findings: bool,
         read_chunk: ReadChunk | None = None,
         judge: Judge | None = None,
+        pauses: bool = False,
     ) -> DeployResult:
         """Give all machines a new release.  Without `archive`, a machine that has built it supplies the source."""
         machines = self.machines
@@ -76,7 +77,7 @@ class ReleaseChange:
         rollout = DeployRollout(
             machines, self.traffic, archive, digest, read_chunk, stops_at_findings=stops_at_findings, judge=judge
         )
-        return await self._run(rollout, release, is_rollback=False)
+        return await self._run(rollout, release, is_rollback=False, pauses=pauses)
 
     def choose_rollback_release(self, named: str = "") -> str:
         """Return the release to go back to.  If an order has `named` one, it is never an earlier one.
@@ -98,7 +99,9 @@ class ReleaseChange:
         self.machines.report(Caution(f"Going back to {release}. This undoes no migration."))
         return await self._run(DeployRollout(self.machines, self.traffic, judge=judge), release, is_rollback=True)
 
-    async def _run(self, rollout: DeployRollout, release: str, *, is_rollback: bool) -> DeployResult:
+    async def _run(
+        self, rollout: DeployRollout, release: str, *, is_rollback: bool, pauses: bool = False
+    ) -> DeployResult:
         machines = self.machines
         before = machines.record
         self._refuse_unprovisioned_machines()
@@ -117,6 +120,7 @@ class ReleaseChange:
             drained_by_user=await self.traffic.list_user_drains(),
             checks_release=True,
             compares_errors=rollout.judge is not None,
+            pauses=pauses,
         )
         async with report_deploy_events(self.cluster_dir, "rollback" if is_rollback else "deploy", release):
             await rollout.roll_out(release, inputs, is_rollback=is_rollback)

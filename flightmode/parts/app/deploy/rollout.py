@@ -7,11 +7,14 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from flightmode.errors import DeployUnfinished, HostUnreachable
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import DeployTraffic, hurry_entries
 from flightmode.parts.app.deploy.failure_report import FailureReport, suggest_log_command, summarize_failure
 from flightmode.parts.app.deploy.findings_gate import FindingsGate
+from flightmode.parts.app.deploy.guarded_migration import SWITCH_HOLD_S, DeployHold, GuardedMigration
+from flightmode.parts.app.deploy.migration_steps import Migrate
 from flightmode.parts.app.deploy.rules.next_step import (
     DeployInputs,
     DeployProgress,
@@ -23,10 +26,10 @@ from flightmode.parts.app.deploy.rules.next_step import (
     next_step,
     record_step_result,
 )
-from flightmode.parts.app.deploy.steps import Migrate, StopApplication, Switch
+from flightmode.parts.app.deploy.steps import StopApplication, Switch
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each, try_on_each
-from flightmode.parts.app.machines.state import Problem, Problems
+from flightmode.parts.app.machines.state import Problem, Problems, ServingProblem
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
@@ -38,7 +41,13 @@ from flightmode.parts.app.workers.steps import PauseWorkers, ResumeWorkers
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
 _BUILD_NEWS_S: Final = 60.0
-_CHANGE_A_MACHINE: Final = (DeployStepKind.MIGRATE, DeployStepKind.PAUSE, DeployStepKind.SWITCH, DeployStepKind.RESUME)
+_CHANGE_A_MACHINE: Final = (
+    DeployStepKind.MIGRATE,
+    DeployStepKind.SWITCH_ALL,
+    DeployStepKind.PAUSE,
+    DeployStepKind.SWITCH,
+    DeployStepKind.RESUME,
+)
 """The machines' state is read again after these steps."""
 _WAIT: Final = (DeployStepKind.DRAIN, DeployStepKind.COMPARE_ERRORS)
 """And after these, because a machine may be lost meanwhile."""
@@ -68,6 +77,9 @@ class DeployRollout:
     _gate: FindingsGate | None = None
     """None in a rollback or a catch-up, which no finding may delay."""
     _crash_findings: Sequence[ReleaseFinding] = ()
+    _hold: DeployHold = field(init=False)
+    _incompatible: str = ""
+    """What this run's migration has committed that the old release doesn't fit."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -83,15 +95,23 @@ class DeployRollout:
         if inputs.checks_release and not is_rollback:
             self._gate = FindingsGate(machines, self.stops_at_findings)
         await self._begin(release, is_rollback=is_rollback, is_catch_up=inputs.is_catch_up)
+        self._hold = DeployHold(machines, is_pause=inputs.pauses)
+        try:
+            await self._run_steps(inputs)
+        finally:
+            await self._hold.end()
+        await self._end(release)
+
+    async def _run_steps(self, inputs: DeployInputs) -> None:
+        machines = self.machines
         while True:
             step = next_step(machines.record, machines.present, inputs, self.progress)
             if step.kind is DeployStepKind.END:
-                break
+                return
             problems = await self._run_step(step)
             self._remember(step, problems)
             if problems or step.kind in (*_CHANGE_A_MACHINE, *_WAIT):
                 await machines.read_state()
-        await self._end(release)
 
     async def _run_step(self, step: DeployStep) -> Problems:
         """Carry out one step.  The cases are in the order of a deploy."""
@@ -107,6 +127,8 @@ class DeployRollout:
                 return await self._check_release(names, release)
             case DeployStepKind.MIGRATE:
                 return await try_on_each(names, lambda name: self._migrate(name, release))
+            case DeployStepKind.SWITCH_ALL:
+                return await self._switch_all(names, release)
             case DeployStepKind.CHECK_HEALTH:
                 return await try_on_each(names, lambda name: self._check_health(name, release))
             # Then for one machine after another.  After a failure, these also take the machines back.
@@ -173,6 +195,7 @@ class DeployRollout:
                 machines, release, failure, self.progress, self._builder, self.has_migrated, self._crash_findings
             )
             report = replace(report, has_run_entrypoint=self._gate is not None and self._gate.has_run_entrypoint)
+            report = replace(report, incompatible=self._incompatible)
             # The error names the record's target, which the last record no longer has.
             error = report.build_error()
             await self._save_last_record(last)
@@ -251,9 +274,41 @@ class DeployRollout:
 
     async def _migrate(self, name: str, release: str) -> Problem | None:
         machines = self.machines
+        is_paused = self._hold.is_pause
+        if is_paused and (problem := await self._hold.begin()):
+            return problem
         machines.report(f"{name}: migrating: {machines.config.app.migrate}")
         self.has_migrated = True
-        return await machines.try_step(name, Migrate(release, machines.record.attempt))
+        has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
+        if has_customers and not is_paused:
+            migration = GuardedMigration(machines, name, self._hold)
+            problem = await migration.run(release)
+            self._incompatible = migration.incompatible
+        else:
+            problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
+        if problem:
+            await self._hold.end()
+        return problem
+
+    async def _switch_all(self, names: Sequence[str], release: str) -> Problems:
+        """The old release no longer fits the schema, so nothing may delay this: not even a hold that fails."""
+        machines = self.machines
+        if problem := await self._hold.begin(SWITCH_HOLD_S):
+            machines.report(Caution(problem.text))
+        machines.report(f"{' and '.join(names)}: starting {release} at the same time")
+
+        async def switch(name: str) -> Problem | None:
+            result = await machines.run_step(name, Switch(release, ends_hold=True))
+            problem = machines.read_check_result(name, result) or self._check_assets(result.out)
+            if problem is None:
+                machines.report(f"{name}: {release} is healthy")
+                return None
+            check_web_server = CheckHealth(0.0, is_steady=False, units=(machines.instance.web_unit,))
+            return problem if await machines.run_checked_step(name, check_web_server) else ServingProblem(problem.text)
+
+        problems = await try_on_each(names, switch)
+        await self._hold.end()
+        return problems
 
     async def _check_health(self, name: str, release: str) -> Problem | None:
         machines = self.machines

@@ -1,36 +1,23 @@
-"""The steps that migrate, switch and restart the application on one machine.  Each may be repeated.  Pure."""
+"""The steps that switch and restart the application on one machine.  Each may be repeated.  Pure."""
 
 from dataclasses import dataclass
-from typing import Annotated
-
-from pydantic import Field
+from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.app.app_paths import PRODUCTION, AppInstance
-from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.durable_shell import render_durable_move, render_flush
+from flightmode.parts.app.deploy.migration_steps import render_hold_action
 from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.image_access import prepare_for_image, prepare_for_source
-from flightmode.parts.app.machines.sandbox import render_migration_limits, run_in_sandbox
 from flightmode.parts.app.machines.steps import AppUnit, LockedStep, Release
 from flightmode.parts.app.machines.unit_scripts import check_health, list_app_units
-from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
 from flightmode.parts.app.release.static.steps import publish_static_files
 from flightmode.parts.app.workers.steps import LIST_STILL_FINISHING, RESTART_WORKERS, RESUME_WORKERS, restart_worker
 from flightmode.program_files import render_program
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.shell_template import sh
 
-
-@dataclass(frozen=True, slots=True)
-class Migrate(LockedStep):
-    """Run `app.migrate` in the built release, and note on the disk that this attempt has succeeded."""
-
-    release: Release
-    attempt: Annotated[str, Field(pattern=rf"^{RELEASE_NAME}\.[0-9]+$")]
-
-    def render_change(self, config: Config) -> str:
-        return run_migration(config, self.release, self.attempt)
+_HELD_STOP_S: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,9 +29,17 @@ class Switch(LockedStep):
     """Whether paused workers stay so."""
     is_first_start: bool = False
     """Whether an image's start script may migrate.  Then its web server starts alone."""
+    ends_hold: bool = False
+    """Whether requests are held.  Then the web server starts first, and the hold ends as soon as it answers."""
 
     def render_change(self, config: Config) -> str:
-        return switch_release(config, self.release, keeps_paused=self.keeps_paused, is_first_start=self.is_first_start)
+        return switch_release(
+            config,
+            self.release,
+            keeps_paused=self.keeps_paused,
+            is_first_start=self.is_first_start,
+            ends_hold=self.ends_hold,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,17 +62,9 @@ class RestartUnit(LockedStep):
         return sh(t"systemctl reset-failed {self.unit} 2>/dev/null || :\nsystemctl restart {self.unit}")
 
 
-def run_migration(config: Config, release: str, attempt: str) -> str:
-    """Run `app.migrate`."""
-    at = config.app.instance
-    script = sh(t"""{render_migration_limits(config):raw}
-[ -z "${{FLIGHTMODE_ENTER_IMAGE-}}" ] || exec "$FLIGHTMODE_ENTER_IMAGE" migrate {config.app.migrate}
-exec {wrap_command(config.app.migrate)}""")
-    run = run_in_sandbox(config, at.migrate_unit, release, script, ["TimeoutStartSec=infinity"], ":")
-    return f"{run}\n{write_atomically(at, at.migrated_marker, attempt)}"
-
-
-def switch_release(config: Config, release: str, *, keeps_paused: bool = False, is_first_start: bool = False) -> str:
+def switch_release(
+    config: Config, release: str, *, keeps_paused: bool = False, is_first_start: bool = False, ends_hold: bool = False
+) -> str:
     """Make the release the current one, restart the units, and check them."""
     at = config.app.instance
     check_web_server = check_health(
@@ -94,7 +81,9 @@ def switch_release(config: Config, release: str, *, keeps_paused: bool = False, 
         publish_static_files=publish_static_files(at.root),
         resume_workers=RESUME_WORKERS if at == PRODUCTION and not keeps_paused else "",
         is_first_start="true" if is_first_start else "false",
-        check_web_server=check_web_server if is_first_start else ":",
+        stop_held_web_server=_stop_held_web_server(at) if ends_hold else "",
+        check_web_server=check_web_server if is_first_start or ends_hold else ":",
+        end_hold=f"{render_hold_action(config, 'end')} || :" if ends_hold else "",
         restart_workers=_restart_workers_command(at),
         restart_web_server=_restart_command(at.web_unit),
         list_still_finishing=LIST_STILL_FINISHING if at == PRODUCTION else "",
@@ -103,6 +92,12 @@ def switch_release(config: Config, release: str, *, keeps_paused: bool = False, 
         ),
         mark_as_passed=write_atomically(at, at.passed_marker, release),
     )
+
+
+def _stop_held_web_server(at: AppInstance) -> str:
+    """Customers wait meanwhile.  Their requests have ended, so only a stream would keep the server for `stop_s`."""
+    return f"""starts_alone=true
+timeout {_HELD_STOP_S} systemctl stop {at.web_unit} || systemctl kill --signal=KILL {at.web_unit} || :"""
 
 
 def stop_app(config: Config) -> str:

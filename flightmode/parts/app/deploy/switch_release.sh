@@ -15,9 +15,11 @@ fi
 [ -f @at.images_dir@/@release@ ] || @prepare_for_source:raw@
 @publish_static_files:raw@
 since=$(date +%s)
+@stop_held_web_server:raw@
 if $starts_alone; then
 @restart_web_server:raw@
 @check_web_server:raw@
+@end_hold:raw@
 fi
 ## Release the workers, even if the nodes still want another release: the health check must see them run.
 rm -f @at.boot_hold_file@ @at.first_start_marker@

@@ -31,6 +31,7 @@ The stored state (`model/app/app_paths.py` has all names; the staging site has a
     built/                  a marker for each release whose build is complete
     current, previous       links to the running release, and to the one before the last switch
     passed, migrated        the release that passed the health check, and the last successful migration
+    incompatible            the last migration after which the earlier releases may fail
     deploys.json            a signed copy of the deploy record, for work without the nodes (`record_copies.py`)
   /etc/flightmode/app/      the script `run`, and the file `environment` with the variables and secrets
   /var/lib/flightmode-app/  the application's home: the only directory that it may write, besides its /tmp

@@ -188,7 +188,7 @@ class DeployMachines:
     async def run_step(self, name: str, step: steps.MachineStep, stdin: bytes | None = None) -> RemoteCommandResult:
         """Run a step, and return its status and output.  Raises DeployBusy if the step needs a lock that is lost."""
         result = await self.links[name].perform(step, self.token, stdin)
-        if result.status == lock_scripts.BUSY and isinstance(step, steps.LockedStep):
+        if result.status == lock_scripts.BUSY and isinstance(step, steps.LockedStep | steps.ConcurrentStep):
             raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
         return result
 
@@ -263,6 +263,7 @@ class DeployMachines:
                 has_workers="workers" in facts,
                 is_paused=facts.get("workers") == "paused",
                 has_layers="layers" in facts,
+                incompatible=facts.get("incompatible", ""),
             )
             if re.fullmatch("[0-9]{1,11}", facts.get("now", "")) is None:
                 raise DeployUnfinished(f"{name} can't be inspected: its answer does not tell the time")

@@ -7,6 +7,6 @@ for each in @at.built_markers_dir@/*; do
 done
 @inspect_workers:raw@
 @inspect_layers:raw@
-for each in @at.passed_marker@ @at.migrated_marker@ @at.deploy_record_file@; do
+for each in @at.passed_marker@ @at.migrated_marker@ @at.incompatible_marker@ @at.deploy_record_file@; do
     [ ! -e "$each" ] || printf '%s %s\n' "${each##*/}" "$(cat "$each")"
 done

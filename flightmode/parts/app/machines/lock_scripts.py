@@ -66,9 +66,12 @@ flock -n {instance.deploy_dir}/step true || echo step"""
 
 def wrap_in_lock(instance: AppInstance, token: str, script: str) -> str:
     """Run a script only for the lock's owner, and never at the same time as another step."""
-    return f"""exec 9>{instance.deploy_dir}/step
-flock 9
-{_check_lock_owner(instance, token)} || exit {BUSY}
+    return f"exec 9>{instance.deploy_dir}/step\nflock 9\n{require_lock(instance, token, script)}"
+
+
+def require_lock(instance: AppInstance, token: str, script: str) -> str:
+    """Run a script only for the lock's owner."""
+    return f"""{_check_lock_owner(instance, token)} || exit {BUSY}
 set -e
 umask 022
 {script}"""

@@ -84,11 +84,15 @@ def compute_entrypoint_s(config: Config) -> float:
     return max(config.app.start_s, ENTRYPOINT_S)
 
 
-def render_migration_limits(config: Config) -> str:
+def render_lock_timeout(config: Config) -> str:
+    """Return the part of PGOPTIONS for a migration's connections that no guard relays."""
+    return f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
+
+
+def render_migration_limits(config: Config, *, limits_locks: bool = True) -> str:
     """Export the limits of a command that may migrate.  The proxy sets libpq's PGOPTIONS on each server."""
-    timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
-    return f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout}"
-export {ENTRYPOINT_S_VARIABLE}={compute_entrypoint_s(config):g}"""
+    options = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{render_lock_timeout(config)}"\n"""
+    return f"{options if limits_locks else ''}export {ENTRYPOINT_S_VARIABLE}={compute_entrypoint_s(config):g}"
 
 
 def render_log_excerpt(log: str) -> str:

@@ -19,6 +19,11 @@ class AssetProblem(Problem):
     """The release is healthy, but nothing serves a stylesheet or script of its page."""
 
 
+@dataclass(frozen=True, slots=True)
+class ServingProblem(Problem):
+    """The release has failed its check, but its web server is healthy."""
+
+
 Problems = Mapping[str, Problem]
 """The outcome of a step on several machines.  It names only those on which the step has failed."""
 
@@ -41,6 +46,8 @@ class DeployMachineState:
     """Whether a deploy has paused its workers."""
     has_layers: bool = False
     """Whether it runs production's containers, whose files a restart discards."""
+    incompatible: str = ""
+    """The last attempt whose migration, on this machine, has left a schema that the earlier releases don't fit."""
 
 
 def find_running_release(record: DeployRecord, machines: Sequence[DeployMachineState]) -> str:

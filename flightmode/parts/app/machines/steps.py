@@ -57,6 +57,18 @@ class LockedStep(MachineStep):
 
 
 @dataclass(frozen=True, slots=True)
+class ConcurrentStep(MachineStep):
+    """A step that runs only for the lock's owner, but may run beside a `LockedStep`."""
+
+    def render(self, config: Config, token: str) -> str:
+        return lock_scripts.require_lock(config.app.instance, token, self.render_change(config))
+
+    def render_change(self, config: Config) -> str:
+        """Return the shell command without the check of the lock.  It runs with `set -e`."""
+        raise NotImplementedError
+
+
+@dataclass(frozen=True, slots=True)
 class AcquireLock(MachineStep):
     """Take the lock, or print who has it and exit with `lock_scripts.BUSY`."""
 

@@ -28,6 +28,8 @@ MOST_SCOPES = 2
 """The limit for one worker.  Each scope needs as much memory as the worker."""
 _EXIT_S = 5.0
 """An idle worker exits within this time, and so frees its ports for its successor."""
+_TASKS_S = 30.0
+"""How long an incompatible migration waits for running tasks."""
 _POLL_S = 0.1
 _MOVE_ATTEMPTS = 5
 _INTENDED = "intended"
@@ -86,7 +88,7 @@ class RunningWorker:
 def main() -> None:
     """The arguments are the `WorkerSettings` as JSON, the action, and the workers' units."""
     settings, action, *units = sys.argv[1:]
-    actions = {"restart": restart_workers, "pause": pause_workers, "finish": finish_before_reboot}
+    actions = {"restart": restart_workers, "pause": pause_workers, "stop": stop_tasks, "finish": finish_before_reboot}
     actions[action](WorkerSettings(**json.loads(settings)), units)
 
 
@@ -115,15 +117,26 @@ def restart_workers(settings: WorkerSettings, units: list[str]) -> list[RunningW
     return in_place
 
 
-def pause_workers(settings: WorkerSettings, units: list[str]) -> None:
+def pause_workers(settings: WorkerSettings, units: list[str]) -> list[RunningWorker]:
     """Keep the workers from taking tasks until their pause markers are removed (`RESUME_WORKERS` in `steps.py`).
 
-    A singleton that takes no tasks, such as a scheduler, runs on.
+    A singleton that takes no tasks, such as a scheduler, runs on.  Returns the workers that finish in place.
     """
     paused = [unit for unit in units if not _is_singleton(unit) or _takes_tasks(unit)]
     for unit in paused:
         _touch_marker(settings, unit, settings.paused_suffix)
-    _restart_into_wait(settings, paused)
+    return _restart_into_wait(settings, paused)
+
+
+def stop_tasks(settings: WorkerSettings, units: list[str]) -> None:
+    """Pause the workers, and wait for their tasks, which may not fit the next schema."""
+    deadline_s = time.monotonic() + _TASKS_S
+    in_place = pause_workers(settings, units)
+    while _has_scopes(settings) or any(map(_is_main_process, in_place)):
+        if time.monotonic() >= deadline_s:
+            print(f"it still runs after {_TASKS_S:g} s")
+            return
+        time.sleep(_POLL_S)
 
 
 def finish_before_reboot(settings: WorkerSettings, units: list[str]) -> None:

@@ -41,6 +41,8 @@ def _render_call_for_all(action: str) -> str:
 
 PAUSE_WORKERS: Final = _render_call_for_all("pause")
 """Runs `replace_workers.pause_workers`."""
+STOP_TASKS: Final = _render_call_for_all("stop")
+"""Runs `replace_workers.stop_tasks`."""
 RESTART_WORKERS: Final = _render_call_for_all("restart")
 """Runs `replace_workers.restart_workers`.  The step `Switch` (`deploy/steps.py`) has it after the link changes."""
 RESUME_WORKERS: Final = f"rm -f {WORKERS_RUNTIME_DIR}/*{app_report.PAUSED}"

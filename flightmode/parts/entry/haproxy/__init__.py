@@ -39,6 +39,7 @@ Reading order
   nginx_watch.py     notices a dead nginx
   scheduler_watch.py reads the scheduler's report.  rules/load_history.py adds what is usual, and rules/overload.py
                      judges it, for rules/overload_findings.py.
+  request_hold.py    the program with which a deploy holds requests
   drill_fault_relay.py  passes a drill's fault on to the machine's fault runner
   provision/         the units, the firewall rules, and the files from the operator's directory
 

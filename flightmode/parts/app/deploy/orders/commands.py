@@ -168,6 +168,7 @@ class OwnerOrders:
             self._build_request(OrderKind.DEPLOY, packed.release),
             digest=compute_digest(packed.archive),
             stops_at_findings=not despite_findings and not is_recovery,
+            pauses=self.deployer.pauses,
         )
         return require_result(await self._carry_out(client, request, packed))
 
@@ -298,6 +299,8 @@ class CiOrders:
     report: Report
     without: tuple[str, ...] = ()
     during_flight: bool = False
+    pauses: bool = False
+    """Whether a deploy has `--pause`."""
 
     async def fetch_packing_settings(self) -> ClusterPacking:
         """Ask a node how to pack a release."""
@@ -321,6 +324,7 @@ class CiOrders:
             self._build_request(OrderKind.DEPLOY, packed.release),
             digest=compute_digest(packed.archive),
             stops_at_findings=not despite_findings,
+            pauses=self.pauses,
         )
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)

@@ -172,6 +172,7 @@ class Conductor:
                 may_stop_at_findings=request.stops_at_findings,
                 read_chunk=self._read_upload,
                 judge=judge,
+                pauses=request.pauses,
             )
         except ChunksMissing:
             # The next deploy must upload all layers.

@@ -15,7 +15,8 @@ from flightmode.config.release_settings import apply_release_settings
 from flightmode.errors import FlightmodeError
 from flightmode.machine.processes import TOML
 from flightmode.parts.app.deploy.layer_files import ScanLayers
-from flightmode.parts.app.deploy.steps import Migrate, RestartUnit, StopApplication, Switch
+from flightmode.parts.app.deploy.migration_steps import ChangeHold, GrantHold, Migrate, ReadMigrationEvents, StopTasks
+from flightmode.parts.app.deploy.steps import RestartUnit, StopApplication, Switch
 from flightmode.parts.app.machines.steps import (
     AcquireLock,
     CheckHealth,
@@ -69,7 +70,7 @@ RUNNER_STEPS: Final[Mapping[str, type[MachineStep]]] = {
         *(HashArchives, SendArchive, ReceiveArchive, ForgetBuild, FreeDiskSpace, PruneReleases),
         *(ListPythons, Build, SurveyWheels, ReadWheelSurvey, RequireBuildTools, InstallBuildTools),
         *(MakeDirectories, PrepareImage, ListChunks, SendChunk, ReceiveChunk, UnpackImage),
-        *(ProbeRelease, Migrate),
+        *(ProbeRelease, Migrate, ReadMigrationEvents, GrantHold, StopTasks, ChangeHold),
         *(RequireStaticSetting, CollectStaticFiles, TransferStaticFiles, InstallStaticCatalog, ReadEntrySettings),
         *(CheckHealth, PauseWorkers, ResumeWorkers, Switch, StopApplication, RestartUnit),
     )

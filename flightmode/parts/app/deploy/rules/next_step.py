@@ -15,6 +15,7 @@ from flightmode.parts.app.machines.state import (
     DeployMachineState,
     Problem,
     Problems,
+    ServingProblem,
     find_running_release,
 )
 
@@ -34,6 +35,8 @@ class DeployInputs:
     compares_errors: bool = False
     """Whether the first machine is a canary, whose errors decide if the others follow."""
     is_catch_up: bool = False
+    pauses: bool = False
+    """Whether visitors get the maintenance page from the migration until the switch."""
 
 
 class DeployStepKind(Enum):
@@ -45,6 +48,8 @@ class DeployStepKind(Enum):
     CHECK_RELEASE = auto()
     """Load the built release, and judge its settings."""
     MIGRATE = auto()
+    SWITCH_ALL = auto()
+    """After an incompatible migration: switch all machines at once, without drains, while requests are held."""
     CHECK_HEALTH = auto()
     DRAIN = auto()
     PAUSE = auto()
@@ -153,7 +158,9 @@ def next_step(
         step = _next_forward_step(record, machines, inputs, progress)
     else:
         step = _next_backward_step(record, machines, inputs, progress)
-    step = _keep_tasks_from_older_workers(step, record, machines, progress)
+    # The hold has paused all workers, and each machine resumes its own.
+    if step is None or step.kind is not DeployStepKind.SWITCH_ALL:
+        step = _keep_tasks_from_older_workers(step, record, machines, progress)
     if step is not None:
         return step
     if inputs.left_out and not progress.has_drained_left_out and (progress.failure is None or progress.switched):
@@ -164,7 +171,7 @@ def next_step(
 def record_step_result(progress: DeployProgress, step: DeployStep, problems: Problems) -> DeployProgress:
     """Return the progress after a step.  The first problem of the release makes the run go back."""
     progress = _mark_step_done(progress, step)
-    if step.kind in (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH):
+    if step.kind in (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH, DeployStepKind.SWITCH_ALL):
         progress = _record_health(progress, step.machines, problems)
     if progress.failure is not None:
         return progress
@@ -196,6 +203,8 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
             return replace(progress, taken_back=progress.taken_back | names)
         case DeployStepKind.SWITCH:
             return replace(progress, switched=progress.switched | names)
+        case DeployStepKind.SWITCH_ALL:
+            return replace(progress, switched=progress.switched | names, paused=progress.paused - names)
         case DeployStepKind.UNDRAIN:
             if not is_going_back:
                 # A release may fail only with customers, so it is checked again before the next step.
@@ -236,6 +245,22 @@ def is_unstarted(record: DeployRecord, machines: Sequence[DeployMachineState]) -
     """
     has_passed = any(machine.current == record.target and machine.has_passed for machine in machines)
     return record.target != record.good and not record.is_rollback and not has_passed
+
+
+def is_schema_incompatible(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:
+    """Whether this deploy's migration is complete, and has left a schema that the earlier releases don't fit."""
+    return any(machine.incompatible == machine.migrated == record.attempt != "" for machine in machines)
+
+
+def keeps_failed_release(
+    record: DeployRecord, machines: Sequence[DeployMachineState], progress: DeployProgress
+) -> bool:
+    """Whether a release that has failed stays, because it serves pages somewhere, and the old one no longer could."""
+    serving = progress.healthy.union(
+        name for name, problem in progress.problems.items() if isinstance(problem, ServingProblem)
+    )
+    serves = any(machine.current == record.target and machine.name in serving for machine in machines)
+    return serves and is_schema_incompatible(record, machines)
 
 
 def sort_idle_first(
@@ -290,6 +315,10 @@ def _next_forward_step(
     names = tuple(machine.name for machine in machines)
     if lacking := tuple(machine.name for machine in machines if release not in machine.built):
         return DeployStep(DeployStepKind.BUILD, lacking, release)
+    # The old release is failing, so a run that continues must not repeat the checks first.
+    unswitched = tuple(machine.name for machine in machines if machine.current != release)
+    if unswitched and is_schema_incompatible(record, machines):
+        return DeployStep(DeployStepKind.SWITCH_ALL, unswitched, release)
     if not progress.has_copied_static_files:
         return DeployStep(DeployStepKind.COPY_STATIC_FILES, names, release)
     if inputs.checks_release and not record.is_rollback and not progress.has_checked_release:
@@ -318,6 +347,8 @@ def _next_backward_step(
     record: DeployRecord, machines: Sequence[DeployMachineState], inputs: DeployInputs, progress: DeployProgress
 ) -> DeployStep | None:
     """Return the next step after a failure: each changed machine is drained, switched back and undrained."""
+    if keeps_failed_release(record, machines, progress):
+        return _next_undrain_step(sorted(progress.healthy), record, progress)
     waiting = _rollback_targets(record, machines)
     # An earlier run may have been killed between the link and the restart.
     good = record.good

@@ -37,6 +37,7 @@ from flightmode.model.web.entry import (
 )
 from flightmode.model.web.entry_controller_settings import EntrySettings
 from flightmode.model.web.haproxy import ROUTER_SOCKET, HaproxyPlan
+from flightmode.model.web.scheduler import PAUSED_UNTIL
 from flightmode.parts.entry.haproxy.rules import probe_answers, scheduler_routes
 from flightmode.parts.entry.haproxy.rules.access_log import render_access_log
 from flightmode.parts.entry.haproxy.rules.answer_counts import (
@@ -316,10 +317,12 @@ def _render_https_frontend(plan: HaproxyPlan) -> str:
     http-request set-var(txn.may_be_probe) bool(1) if probe || health
     http-after-response set-header {ENTRY_HEADER} 1 if {{ var(txn.may_be_probe) -m found }}{answers}
     use_backend {STAGING_BACKEND} if staging
-    use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
+    acl in_maintenance srv_is_up({MAINTENANCE_SWITCH})
+    acl in_maintenance date,sub({PAUSED_UNTIL}) -m int lt 0
+    use_backend {BODIES} if has_body !sized !in_maintenance
     use_backend probes if METH_GET health{only_probes}
-    use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
-    use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
+    use_backend probes if probe !in_maintenance
+    use_backend {MAINTENANCE} if in_maintenance
     use_backend {WRITING_CUSTOMERS} unless {{ method GET HEAD OPTIONS }}
     {_render_direct_choice(settings)}
     default_backend {CUSTOMERS}
@@ -437,6 +440,7 @@ frontend router
     # Static files come from the machine whose application would get the request.
     acl own_up srv_is_up({server_name(settings.machine)})
     acl own_up srv_is_up({LOCAL})
+    acl own_up {scheduler_routes.IS_HELD.strip("{ }")}
     acl own_drained srv_uweight({server_name(settings.machine)}) eq 0
     {render_file_acls(settings)}
     {render_server_naming("METH_GET static")}
@@ -571,7 +575,9 @@ def _render_peer_frontend(plan: HaproxyPlan) -> str:
     )
     app = _format_host_port(settings.app_host, site.port)
     is_up = f"listed check !staging {{ srv_is_up({LOCAL}) }}"
-    choice = f"http-request set-var(txn.elsewhere) bool(1) unless {{ srv_is_up({LOCAL}) }}"
+    choice = (
+        f"http-request set-var(txn.elsewhere) bool(1) unless {{ srv_is_up({LOCAL}) }} || {scheduler_routes.IS_HELD}"
+    )
     return f"""# The other entries reach only this machine's application, so no request can loop.
 frontend peers
     {_render_binds(plan, site.peer_port, tls)}
@@ -581,7 +587,7 @@ frontend peers
     {listed}{_render_revocations(settings)}
     acl check req.hdr({_CHECK_HEADER}) -m found
     acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}{probe_answers.render_unchecked_peer_answer(site, is_up)}
-    http-request return status {site.health_status} if {is_up}
+    http-request return status {site.health_status} if {is_up} || listed check !staging {scheduler_routes.IS_HELD}
     http-request return status 503 if check !staging
     http-request deny deny_status 403 unless listed
     # What comes back from nginx must not go to another entry again.

@@ -13,13 +13,15 @@ from typing import Final
 
 from flightmode.model.web.entry import EntrySite
 from flightmode.model.web.entry_controller_settings import EntrySettings
-from flightmode.model.web.scheduler import HEADER, RETURN_SOCKET, SOCKET
+from flightmode.model.web.scheduler import HEADER, HELD_UNTIL, RETURN_SOCKET, SOCKET
 from flightmode.parts.entry.haproxy.rules.answer_counts import UNANSWERED_HEADER
 from flightmode.parts.entry.haproxy.rules.quoting import quote_socket, quote_word
 
 SERVER: Final = "scheduler"
 """Its name in each backend that leads to this machine's application."""
 CHECK: Final = f"scheduler-check/{SERVER}"
+IS_HELD: Final = f"{{ date,sub({HELD_UNTIL}) -m int lt 0 }}"
+"""Whether a deploy holds requests in the scheduler.  They must go there even while the application restarts."""
 _WAIT_SHARE: Final = 0.9
 """Of `entry.timeout_s`.  The scheduler refuses a waiting request before HAProxy would give up on it with 504."""
 _UNSUPPORTED_IN_URL: Final = r"[^!#-;=?-_a-~]"
@@ -33,7 +35,7 @@ def render_own_machine_choice(own: str, patient: str, others: Sequence[str]) -> 
     machines.
     """
     elsewhere = "http-request set-var(txn.elsewhere) bool(1) if"
-    is_down = f"!{{ srv_is_up({own}) }}"
+    is_down = f"!{{ srv_is_up({own}) }} !{IS_HELD}"
     rules = (
         f"{elsewhere} {{ srv_uweight({own}) eq 0 }} || {is_down} !{{ srv_is_up({patient}) }}",
         *(f"{elsewhere} {is_down} {{ srv_is_up({other}) }} {{ srv_uweight({other}) gt 0 }}" for other in others),

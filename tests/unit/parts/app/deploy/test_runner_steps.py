@@ -8,8 +8,9 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
+from flightmode.parts.app.deploy.migration_steps import Migrate
 from flightmode.parts.app.deploy.orders.runner_steps import REFUSED, encode_step, execute_step, render_request
-from flightmode.parts.app.deploy.steps import Migrate, RestartUnit, Switch
+from flightmode.parts.app.deploy.steps import RestartUnit, Switch
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.project.rules.build_plan import BuildPlan, PackageInstaller
 from flightmode.parts.app.project.rules.python_version import PythonRange

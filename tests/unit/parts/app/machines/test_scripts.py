@@ -10,7 +10,8 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app.app_paths import PRODUCTION
-from flightmode.parts.app.deploy.steps import run_migration, switch_release
+from flightmode.parts.app.deploy.migration_steps import run_migration
+from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, lock_scripts
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY

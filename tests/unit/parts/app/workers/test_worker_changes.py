@@ -15,10 +15,10 @@ from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.app.releases import ReleasesRecord
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
+from flightmode.parts.app.deploy.migration_steps import run_migration
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason, name_running_release
 from flightmode.parts.app.deploy.run import scripts
 from flightmode.parts.app.deploy.staging.site_files import derive_site_config
-from flightmode.parts.app.deploy.steps import run_migration
 from flightmode.parts.app.machines.provision.units import render_app_units
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.check_release import parse_facts

@@ -1,0 +1,216 @@
+"""The deploy's side of a guarded migration: follows the guard's events, and holds requests and workers for it.
+
+`../migration/__init__.py` has the design.
+"""
+
+import asyncio
+import math
+import secrets
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from flightmode.errors import FlightmodeError
+from flightmode.model.text.plural import format_count
+from flightmode.operations.local.progress_events import Caution
+from flightmode.parts.app.deploy.migration_steps import (
+    ChangeHold,
+    GrantHold,
+    Migrate,
+    ReadMigrationEvents,
+    StopTasks,
+    can_hold,
+)
+from flightmode.parts.app.machines.deploy_machines import DeployMachines
+from flightmode.parts.app.machines.links import failure_output, find_problem, run_on_each
+from flightmode.parts.app.machines.state import Problem
+from flightmode.parts.app.migration.events import REFUSAL, EventKind, MigrationEvent, parse_event
+from flightmode.parts.app.migration.rules.locks import MOST_TRIES
+from flightmode.parts.entry.haproxy.request_hold import LEASE_S
+from flightmode.process.background_tasks import start_reported_task
+
+MIGRATION_HOLD_S: Final = 15.0
+"""How long requests wait for the rest of a migration.  After that, most pages are better off with the old release."""
+SWITCH_HOLD_S: Final = 30.0
+"""How long they wait for the new release to start."""
+_DRAINS_S: Final = (1.0, 1.0, 3.0)
+"""How long each try of a hold waits for the running requests.  Only the last try goes on without them."""
+_BETWEEN_DRAINS_S: Final = 5.0
+_RENEW_S: Final = LEASE_S / 3
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+class DeployHold:
+    """The hold or the pause of one rollout.  Each machine ends its own when the new release answers there."""
+
+    def __init__(self, machines: DeployMachines, *, is_pause: bool = False) -> None:
+        self._machines = machines
+        self.is_pause = is_pause
+        self._stopped_workers: list[str] = []
+        self._renewal: asyncio.Task[None] | None = None
+        self._deadline_s = 0.0
+
+    async def begin(self, within_s: float = MIGRATION_HOLD_S) -> Problem | None:
+        """Stop the tasks and the requests, unless they are stopped.  A hold ends `within_s` from now."""
+        is_held = self._renewal is not None and not self._renewal.done()
+        if not is_held:
+            await self._stop_tasks()
+            if problem := await self._stop_requests():
+                return problem
+            self._renewal = start_reported_task(self._keep_renewing())
+        self._deadline_s = math.inf if self.is_pause else _now_s() + within_s
+        return None
+
+    async def end(self, *, resumes_workers: bool = False) -> None:
+        """Let the requests go on.  If a machine can't be told, its hold runs out."""
+        if self._renewal is not None:
+            self._renewal.cancel()
+            await asyncio.wait([self._renewal])
+        resumed = self._stopped_workers if resumes_workers else []
+        if self._renewal is not None or resumed:
+            await self._tell_machines("end", resumed)
+        self._renewal = None
+        if resumes_workers:
+            self._stopped_workers = []
+
+    async def _stop_tasks(self) -> None:
+        machines = self._machines
+        working = (machine.name for machine in machines.present if machine.has_workers and not machine.is_paused)
+        names = [name for name in working if name not in self._stopped_workers]
+        self._stopped_workers += names
+        if names:
+            machines.report("pausing the workers, and waiting for their tasks")
+        for name, result in (await run_on_each(names, lambda name: machines.run_step(name, StopTasks()))).items():
+            if result.status != 0 or result.out.strip():
+                machines.report(Caution(f"{name}: a task may fail on the new schema: {failure_output(result)}"))
+
+    async def _stop_requests(self) -> Problem | None:
+        machines = self._machines
+        drains_s = (machines.config.app.stop_s,) if self.is_pause else _DRAINS_S
+        for number, drain_s in enumerate(drains_s, 1):
+            step = ChangeHold("pause" if self.is_pause else "hold", drain_s)
+            results = await run_on_each(machines.present_names, partial(machines.run_step, step=step))
+            for name, result in results.items():
+                if result.status != 0:
+                    await self._tell_machines("end")
+                    return Problem(f"requests can't be held on {name}: {failure_output(result)}")
+            running = sum(int(result.out) for result in results.values() if result.out.strip().isdecimal())
+            if not running or number == len(drains_s):
+                break
+            await self._tell_machines("end")
+            machines.report(f"waiting for {format_count(running, 'slow request')}")
+            await asyncio.sleep(_BETWEEN_DRAINS_S)
+        if running:
+            machines.report(Caution(f"Continuing, although that may fail {format_count(running, 'slow request')}."))
+        machines.report("visitors get the maintenance page" if self.is_pause else "holding requests")
+        return None
+
+    async def _keep_renewing(self) -> None:
+        renewed_s = _now_s()
+        while True:
+            await asyncio.sleep(0.25)
+            if _now_s() >= self._deadline_s:
+                break
+            if _now_s() - renewed_s >= _RENEW_S:
+                renewed_s = _now_s()
+                await self._tell_machines("renew")
+        await self._tell_machines("end")
+        self._machines.report(Caution("The hold has reached its time limit, so requests may fail until the switch."))
+
+    async def _tell_machines(self, action: str, resumed: list[str] | None = None) -> None:
+        async def tell(name: str) -> None:
+            step = ChangeHold("renew" if action == "renew" else "end", resumes_workers=name in (resumed or ()))
+            # The rollout's next step reports a lost machine.
+            with suppress(FlightmodeError, TimeoutError):
+                async with asyncio.timeout(_RENEW_S):
+                    await self._machines.run_step(name, step)
+
+        await run_on_each(self._machines.present_names, tell)
+
+
+class GuardedMigration:
+    """One run of `app.migrate`, with a guard."""
+
+    def __init__(self, machines: DeployMachines, name: str, hold: DeployHold) -> None:
+        self._machines = machines
+        self._name = name
+        self._hold = hold
+        self._guard = secrets.token_hex(8)
+        self._seen = ""
+        """The complete lines of the events file so far.  They are ASCII."""
+        self._holds = 0
+        self.incompatible = ""
+        """The incompatible changes that it is known to have committed."""
+
+    async def run(self, release: str) -> Problem | None:
+        """Return the migration's problem.  After an incompatible change, the hold is left to the caller."""
+        machines = self._machines
+        step = Migrate(release, machines.record.attempt, self._guard)
+        migration = asyncio.create_task(machines.run_step(self._name, step))
+        try:
+            while (text := await self._read_events(migration)) is not None:
+                for event in self._parse(text):
+                    await self._follow(event)
+            result = await migration
+        except FlightmodeError:
+            with suppress(FlightmodeError):
+                await machines.run_step(self._name, GrantHold(self._guard, REFUSAL))
+            raise
+        finally:
+            migration.cancel()
+        # A migration that succeeds prints all its events.  Its last ones have not been read yet.
+        for event in self._parse(result.out[len(self._seen) :] if result.status == 0 else ""):
+            if event.kind is not EventKind.HOLD:
+                await self._follow(event)
+        if not self.incompatible:
+            await self._hold.end()
+        return find_problem(result)
+
+    async def _read_events(self, migration: asyncio.Task[object]) -> str | None:
+        """Return the guard's next words.  None: the migration has ended, or its machine is too old for a guard."""
+        step = ReadMigrationEvents(self._guard, len(self._seen))
+        reading = asyncio.create_task(self._machines.run_step(self._name, step))
+        try:
+            await asyncio.wait([migration, reading], return_when=asyncio.FIRST_COMPLETED)
+            if not reading.done() or reading.result().status != 0:
+                return None
+            text = reading.result().out
+            return None if migration.done() and not text else text
+        finally:
+            reading.cancel()
+
+    def _parse(self, text: str) -> list[MigrationEvent]:
+        lines = text[: text.rfind("\n") + 1]
+        self._seen += lines
+        return [event for line in lines.splitlines() if (event := parse_event(line))]
+
+    async def _follow(self, event: MigrationEvent) -> None:
+        machines = self._machines
+        match event.kind:
+            case EventKind.HOLD:
+                machines.report(f"the migration {event.text}, so the running release must wait")
+                await machines.run_step(self._name, GrantHold(self._guard, await self._hold_for(event)))
+            case EventKind.RELEASE:
+                await self._hold.end(resumes_workers=True)
+            case EventKind.INCOMPATIBLE:
+                self.incompatible = event.text
+                if not can_hold(machines.config):
+                    text = f"The migration {event.text}, so the old release may fail until all machines have switched."
+                    machines.report(Caution(f"{text} Requests can wait only with `entry.overload_protection`."))
+            case EventKind.NEWS:
+                machines.report(event.text)
+            case EventKind.CAUTION:
+                machines.report(Caution(f"{self._name}: {event.text}."))
+
+    async def _hold_for(self, event: MigrationEvent) -> int:
+        """Return the answer for the guard.  Holds are counted, because the migration's code can forge events."""
+        self._holds += 1
+        if self._holds > MOST_TRIES:
+            return REFUSAL
+        if problem := await self._hold.begin():
+            self._machines.report(Caution(problem.text))
+            return REFUSAL
+        return event.number

@@ -1,0 +1,35 @@
+"""Runs `app.migrate` so that customers neither queue behind its locks nor meet a schema that their code doesn't fit.
+
+The *guard* is a process around the migration's command.  It points the command's variables to a port of its own, and
+relays those connections to the machine's proxy.  So it works with any tool and driver.
+
+Locks
+  The guard asks PostgreSQL who waits for whom.  A migration behind which nobody waits is left alone.  One that waits
+  for a lock while customers queue behind it *gives way*: the guard cancels the statement, and rolls the transaction
+  back.  When the transactions in its way have ended, it sends the same messages again.  The tool notices only a delay,
+  because the guard checks that the responses which the tool has already got are still the same.  A migration that
+  keeps customers waiting for `app.lock_timeout_s` is rolled back for good.
+
+Incompatible changes
+  After each ALTER or DROP, the guard compares the catalog with that of the migration's start.  If the running release
+  would fail on the new schema, the transaction must wait for a *hold*: all workers are paused, and new requests wait in
+  the entries' schedulers.  A request that was under way may be stuck behind the transaction, which then gives way as
+  above.  After the commit, the hold lasts until all machines have switched, which they do at the same time.
+
+  The guard asks for a hold by appending an event to a file.  The deploy (`../deploy/guarded_migration.py`) reads that
+  file, makes the hold, and writes the request's number into a second file.
+
+After a crash
+  If the guard dies, its connections close, and PostgreSQL rolls back.  If the deploy dies, the guard gives up waiting
+  for its hold, and a hold that has begun ends by itself (`parts/entry/haproxy/request_hold.py`).  A marker on the
+  migrating machine tells the next run that the schema is incompatible.
+
+Reading order
+  rules/locks.py       when a migration gives way or is stopped
+  rules/schema.py      which changes are incompatible
+  guard.py             runs the command, and applies the rules.  `daemon/migration_guard.py` is its process
+  session.py           relays one connection, and repeats its transaction from a rules/transcript.py
+  hold.py, events.py   the guard's side of a hold, and what it tells the deploy
+  lock_watch.py        asks PostgreSQL for the waits
+  rules/redirection.py points the variables to the guard
+"""

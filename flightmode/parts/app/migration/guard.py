@@ -1,0 +1,217 @@
+"""Runs a migration's command behind a relay, and applies `rules/locks.py` to its sessions."""
+
+import asyncio
+import itertools
+import os
+import secrets
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from flightmode.parts.app.migration.events import STOPPED, EventKind, GuardSettings
+from flightmode.parts.app.migration.hold import GuardHold, MigrationStopped
+from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
+from flightmode.parts.app.migration.rules import locks, messages
+from flightmode.parts.app.migration.rules.locks import LockWait, Obstacle, TransactionState, Verdict
+from flightmode.parts.app.migration.rules.messages import Message
+from flightmode.parts.app.migration.rules.redirection import redirect_variables
+from flightmode.parts.app.migration.rules.schema import Catalog
+from flightmode.parts.app.migration.session import MigrationSession, Peer, SessionContext
+
+_WATCH_WITHIN_S: Final = 60.0
+_ROLLED_BACK: Final = "That transaction was rolled back. Migrations that were complete before it stay applied."
+_PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
+_UNGUARDED: Final = "so customers are not protected from it. See docs/how-to/migrations.md"
+
+
+@dataclass(slots=True)
+class _Watched:
+    """What the guard remembers of one session."""
+
+    session: MigrationSession
+    blocking_since_s: float | None = None
+    """Since when customers wait behind its locks."""
+    in_the_way: list[LockWait] = field(default_factory=list)
+    """What it waited for at its last verdict."""
+    first_try_s: float = 0.0
+
+
+class MigrationGuard:
+    """One run of the migration's command."""
+
+    def __init__(self, settings: GuardSettings, variables: Mapping[str, str]) -> None:
+        self._settings = settings
+        self._variables = variables
+        self._name = f"migration {secrets.token_hex(4)}-"
+        self._numbers = itertools.count(1)
+        self._hold = GuardHold(settings)
+        self._watch = LockWatch(variables["DATABASE_URL"])
+        self._sessions = dict[str, _Watched]()
+        self._baselines = dict[bytes, Catalog]()
+        """The tables of each database, from before the migration."""
+        self._stop: MigrationStopped | None = None
+        self._has_refused_tls = False
+        self._has_had_login = False
+
+    async def run(self, command: Sequence[str]) -> int:
+        """Return the command's exit status, or 1 if it was stopped."""
+        settings = self._settings
+        server = await asyncio.start_server(self._serve, settings.proxy_host, 0)
+        port = server.sockets[0].getsockname()[1]
+        redirected = redirect_variables(self._variables, settings.proxy_host, settings.proxy_port, port)
+        with closing(server):
+            async with asyncio.TaskGroup() as group:
+                watching = group.create_task(self._watch.keep_watching(self._has_active_session))
+                judging = group.create_task(self._keep_judging())
+                status = await _run_command(command, redirected)
+                watching.cancel()
+                judging.cancel()
+        if stop := self._stop:
+            lines = (f"\n{STOPPED}{stop.cause}", _ROLLED_BACK, stop.remedy, _PAUSE)
+            os.write(1, "\n".join((*lines, "")).encode())
+            return 1
+        if self._has_had_login:
+            return status
+        if status != 0 and self._has_refused_tls:
+            self._hold.tell(EventKind.CAUTION, f"the migration insists on TLS, {_UNGUARDED}")
+            return await _run_command(command, self._variables)
+        if status == 0:
+            text = "the migration has not taken the database's port from a variable"
+            self._hold.tell(EventKind.CAUTION, f"{text}, {_UNGUARDED}")
+        return status
+
+    # Connections
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        client = Peer(reader, writer)
+        # Whoever has closed the connection, the command reports that.
+        with closing(writer), suppress(EOFError, OSError):
+            first = await client.read(has_kind=False)
+            while first.body in (messages.TLS_CODE, messages.GSS_CODE):
+                self._has_refused_tls |= first.body == messages.TLS_CODE
+                writer.write(b"N")
+                first = await client.read(has_kind=False)
+            if first.body.startswith(messages.CANCEL_CODE):
+                return await self._send_cancel(first)
+            self._has_had_login = True
+            try:
+                await self._relay(client, first)
+            except MigrationStopped as stop:
+                self._stop = self._stop or stop
+                client.send(messages.build_fatal_error(f"Flightmode has stopped the migration: {stop.cause}"))
+                await writer.drain()
+
+    async def _relay(self, client: Peer, startup: Message) -> None:
+        # A tool that ignores errors must not go on with its next statements.
+        if self._stop is not None:
+            raise self._stop
+        await self._wait_for_watch()
+        name = f"{self._name}{next(self._numbers)}"
+        parameters = messages.parse_startup(startup) | {b"application_name": name.encode()}
+        if options := parameters.pop(b"options", b"").replace(self._settings.fallback_option.encode(), b"").strip():
+            parameters[b"options"] = options
+        database = parameters.get(b"database") or parameters.get(b"user", b"")
+        server = await self._connect()
+        session = MigrationSession(
+            name, client, server, SessionContext(self._hold, self._send_cancel, self._wait_for_retry)
+        )
+        self._sessions[name] = _Watched(session)
+        try:
+            ready = await session.log_in(messages.build_startup(startup, parameters))
+            if database not in self._baselines:
+                self._baselines[database] = await session.read_catalog()
+            await session.relay(ready, self._baselines[database])
+        finally:
+            server.writer.close()
+            del self._sessions[name]
+            self._hold.release(name)
+
+    async def _wait_for_watch(self) -> None:
+        try:
+            async with asyncio.timeout(_WATCH_WITHIN_S):
+                await self._watch.is_connected.wait()
+        except TimeoutError:
+            cause = f"its guard can't reach the database: {self._watch.problem}"
+            raise MigrationStopped(cause, "Check `flightmode status`, and deploy again.") from None
+
+    async def _connect(self) -> Peer:
+        return Peer(*await asyncio.open_connection(self._settings.proxy_host, self._settings.proxy_port))
+
+    async def _send_cancel(self, cancel: Message) -> None:
+        """The proxy closes the connection when it has passed the cancel on."""
+        proxy = await self._connect()
+        with closing(proxy.writer):
+            proxy.send(cancel)
+            await proxy.reader.read()
+
+    # Locks
+
+    def _has_active_session(self) -> bool:
+        return any(watched.session.is_active for watched in self._sessions.values())
+
+    async def _keep_judging(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S / 2)
+            for watched in self._sessions.values():
+                self._judge(watched, time.monotonic())
+
+    def _judge(self, watched: _Watched, now_s: float) -> None:
+        session = watched.session
+        waits = self._watch.waits
+        if not session.is_active or not locks.blocks_customers(waits, session.name, self._name):
+            watched.blocking_since_s = None
+        elif watched.blocking_since_s is None:
+            watched.blocking_since_s = now_s
+        if not session.is_active:
+            return
+        held_since_s = None if self._hold.is_incompatible else self._hold.granted_s
+        since_s = min(filter(None, (watched.blocking_since_s, held_since_s)), default=None)
+        own_waits = [wait for wait in waits if wait.waiter == session.name]
+        state = TransactionState(
+            None if since_s is None else now_s - since_s,
+            Obstacle.HOLD if session.waits_for_hold and held_since_s is None else locks.find_obstacle(own_waits),
+            session.transcript.is_repeatable,
+            self._hold.is_incompatible,
+        )
+        if (verdict := locks.judge_transaction(state, self._settings.budget_s)) is not Verdict.CONTINUE:
+            watched.in_the_way = own_waits or watched.in_the_way
+            session.interrupt(verdict)
+
+    async def _wait_for_retry(self, session: MigrationSession) -> None:
+        """Wait until the transactions that were in the session's way have ended.  Raises MigrationStopped."""
+        watched = self._sessions[session.name]
+        in_the_way = watched.in_the_way
+        watched.in_the_way = []
+        watched.blocking_since_s = None
+        if session.tries == 1:
+            watched.first_try_s = time.monotonic()
+        if not in_the_way:
+            return
+        self._hold.release(session.name)
+        pids = ", ".join(sorted({str(wait.blocker_pid) for wait in in_the_way}))
+        self._hold.tell(
+            EventKind.NEWS, f"the migration gives way to customers, until PostgreSQL's process {pids} is done"
+        )
+        transactions = {wait.blocker_transaction for wait in in_the_way}
+        # The first wait behind autovacuum may have been too short to cancel it.
+        if locks.find_obstacle(in_the_way) is Obstacle.LOCK:
+            self._watch.awaited |= {wait.blocker_transaction for wait in in_the_way if not wait.is_vacuum}
+        await asyncio.sleep(locks.compute_backoff_s(session.tries))
+        while session.tries < locks.MOST_TRIES and time.monotonic() - watched.first_try_s < locks.TRYING_S:
+            if transactions.isdisjoint(self._watch.awaited):
+                return
+            await asyncio.sleep(POLL_S)
+        cause = f"it could not get its lock without making customers wait, because of PostgreSQL's process {pids}"
+        raise MigrationStopped(cause, "Find that long transaction with `flightmode queries`, and deploy after its end.")
+
+
+async def _run_command(command: Sequence[str], variables: Mapping[str, str]) -> int:
+    process = await asyncio.create_subprocess_exec(*command, env=variables)
+    try:
+        return await process.wait()
+    finally:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()

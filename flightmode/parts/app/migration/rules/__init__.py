@@ -1,0 +1,1 @@
+"""The decisions of the migration's guard, as pure functions."""

@@ -1,0 +1,124 @@
+"""Decides when a migration gives way to customers, and when it is stopped.  Pure."""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+GIVE_WAY_S: Final = 0.25
+"""How long customers may queue behind a migration that waits itself.  Ordinary transactions end sooner."""
+VACUUM_S: Final = 1.3
+"""The same while only autovacuum is in the way.  PostgreSQL cancels that for whoever has waited for a second."""
+TRYING_S: Final = 600.0
+"""How long a transaction is tried again."""
+MOST_TRIES: Final = 30
+_CUSTOMER_MODES: Final = ("AccessShareLock", "RowShareLock", "RowExclusiveLock")
+"""The table locks of reads and writes.  Whoever wants a stronger one does maintenance."""
+_OWN_PROGRAMS: Final = "flightmode"
+_REMEDIES: Final = (
+    (
+        r"CREATE\s+(UNIQUE\s+)?INDEX",
+        "Build the index with CREATE INDEX CONCURRENTLY. In Django, that is `AddIndexConcurrently` in a migration "
+        "with `atomic = False`. In Alembic, it is `postgresql_concurrently=True` in an `autocommit_block()`.",
+    ),
+    (
+        r"ALTER\b.*\b(UNIQUE|PRIMARY\s+KEY)\b",
+        "Build a unique index with CREATE UNIQUE INDEX CONCURRENTLY, and then ADD CONSTRAINT ... USING INDEX.",
+    ),
+    (
+        r"ALTER\b.*\b(REFERENCES|CHECK)\b",
+        "Add the constraint as NOT VALID, and run VALIDATE CONSTRAINT in a later migration.",
+    ),
+    (r"ALTER\b.*\bTYPE\b", "Add a column of the new type, fill it in small transactions, and then switch to it."),
+    (
+        r"ALTER\b.*\bSET\s+NOT\s+NULL\b",
+        "First add CHECK (column IS NOT NULL) as NOT VALID, and run VALIDATE CONSTRAINT in a later migration.",
+    ),
+)
+_BATCHES: Final = "Change many rows in small transactions, in a migration of their own (`atomic = False` in Django)."
+
+
+@dataclass(frozen=True, slots=True)
+class LockWait:
+    """One session waits for a lock, and another is in its way.  Both are named by their `application_name`."""
+
+    waiter: str
+    blocker: str
+    lock_type: str
+    mode: str
+    blocker_pid: int
+    blocker_transaction: str
+    """Its virtual transaction ID."""
+    is_vacuum: bool = False
+    """Whether the blocker is autovacuum."""
+
+
+class Obstacle(Enum):
+    """What a migration waits for."""
+
+    NONE = auto()
+    LOCK = auto()
+    VACUUM = auto()
+    HOLD = auto()
+
+
+class Verdict(Enum):
+    """What happens to a migration's transaction."""
+
+    CONTINUE = auto()
+    GIVE_WAY = auto()
+    STOP = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionState:
+    """A migration's open transaction."""
+
+    delay_s: float | None
+    """How long customers have waited for it, behind a lock or in a hold.  None if nobody waits."""
+    obstacle: Obstacle = Obstacle.NONE
+    is_repeatable: bool = True
+    is_after_incompatible: bool = False
+    """Whether the migration has already committed an incompatible change."""
+
+
+def judge_transaction(state: TransactionState, budget_s: float) -> Verdict:
+    """Return what to do now.  `budget_s` is `app.lock_timeout_s`.
+
+    After an incompatible commit, only the end of the migration helps customers.  So it is never stopped.
+    """
+    if state.delay_s is None:
+        return Verdict.CONTINUE
+    patience_s = {Obstacle.LOCK: GIVE_WAY_S, Obstacle.VACUUM: VACUUM_S, Obstacle.HOLD: 0.0}.get(state.obstacle)
+    if patience_s is not None and state.is_repeatable and state.delay_s >= min(patience_s, budget_s):
+        return Verdict.GIVE_WAY
+    return Verdict.STOP if state.delay_s >= budget_s and not state.is_after_incompatible else Verdict.CONTINUE
+
+
+def blocks_customers(waits: Iterable[LockWait], session: str, migration: str) -> bool:
+    """Whether a read or a write waits behind this session.  The names of all its siblings begin with `migration`."""
+    for wait in waits:
+        is_query = wait.lock_type in ("tuple", "transactionid") or wait.mode in _CUSTOMER_MODES
+        if wait.blocker == session and is_query and not wait.waiter.startswith((migration, _OWN_PROGRAMS)):
+            return True
+    return False
+
+
+def find_obstacle(own_waits: Iterable[LockWait]) -> Obstacle:
+    """Return what a session with these waits is waiting for."""
+    are_vacuum = [wait.is_vacuum for wait in own_waits]
+    if not are_vacuum:
+        return Obstacle.NONE
+    return Obstacle.VACUUM if all(are_vacuum) else Obstacle.LOCK
+
+
+def compute_backoff_s(tries: int) -> float:
+    """Return the shortest pause after this many tries, in which the customers' queue drains."""
+    return min(0.5 * 2.0 ** (tries - 1), 10.0)
+
+
+def advise_on_statement(statement: str) -> str:
+    """Say how to do the work of a statement that has locked its table for too long."""
+    flags = re.IGNORECASE | re.DOTALL
+    return next((remedy for pattern, remedy in _REMEDIES if re.search(pattern, statement, flags)), _BATCHES)

@@ -1,0 +1,227 @@
+"""A migration under its guard, with real drivers, a real proxy and a real server."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from bench.harness.postgres_servers import Server
+from flightmode.parts.app.migration.events import REFUSAL, find_stop
+from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop
+from tests.integration.proxy.in_process import in_process
+from tests.integration.server_dirs import room
+from tests.wait import until
+
+pytestmark = [pytest.mark.integration]
+WAITS = "wait_event_type = 'Lock'"
+DJANGO_ADD_FIELD = ("ALTER TABLE hats ADD size int DEFAULT 0 NOT NULL", "ALTER TABLE hats ALTER size DROP DEFAULT")
+RECORD = "INSERT INTO coats DEFAULT VALUES RETURNING id"
+
+
+@pytest.fixture(scope="module")
+def port() -> Iterator[int]:
+    with room("fm-guard-") as base, ExitStack() as stack:
+        server = Server(base, "ams", method="trust")
+        server.create()
+        stack.callback(server.kill)
+        server.start()
+        yield stack.enter_context(in_process(server.port)).port
+
+
+@pytest.fixture
+async def shop(port: int, tmp_path: Path) -> AsyncIterator[Shop]:
+    async with open_shop(port, tmp_path) as opened:
+        yield opened
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+async def test_compatible_changes_ask_for_nothing(shop: Shop, driver: str) -> None:
+    changes = (
+        *("BEGIN", "ALTER TABLE hats ADD note text, ADD size int NOT NULL DEFAULT 1", "CREATE INDEX ON hats (name)"),
+        *("CREATE TABLE caps (id int, old int)", RECORD, "COMMIT"),
+        *("BEGIN", "ALTER TABLE caps DROP old", "COMMIT"),
+    )
+    assert await shop.migrate(*changes, driver=driver) == 0
+    assert (await shop.list_columns(), shop.list_kinds()) == ("id name price note size", "")
+
+
+async def test_a_concurrent_index_waits_for_a_report_and_is_valid(shop: Shop) -> None:
+    report = await shop.begin_report("coats")
+    migration = shop.migrate("CREATE UNIQUE INDEX CONCURRENTLY one_name ON hats (name)", budget_s=0.1)
+    await shop.until_migration(f"{WAITS} AND query_start < now() - interval '0.5 s'")
+    await shop.ask("INSERT INTO hats VALUES (3)")
+    await report.execute("COMMIT")
+    assert await migration == 0
+    assert await shop.ask("SELECT indisvalid FROM pg_index WHERE indexrelid = 'one_name'::regclass")
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+async def test_behind_a_report_it_gives_way_and_does_its_work_once(shop: Shop, driver: str) -> None:
+    report = await shop.begin_report("hats")
+    work = ("ALTER TABLE coats ADD size int", "INSERT INTO coats (size) VALUES (1)", "ALTER TABLE hats ADD note text")
+    migration = shop.migrate("SET application_name = 'tool'", "BEGIN", *work, "COMMIT", driver=driver)
+    await shop.until_migration(WAITS)
+    assert await shop.ask("SELECT count(*) FROM hats") == 2
+    assert await shop.ask("SELECT count(*) FROM coats") == 0
+    assert not migration.done()
+    await report.execute("COMMIT")
+    assert await migration == 0
+    assert (await shop.list_columns(), await shop.ask("SELECT count(*) FROM coats")) == ("id name price note", 1)
+    assert shop.list_kinds() == "news"
+
+
+async def test_a_statement_outside_a_block_gives_way_without_repeating_the_earlier_ones(shop: Shop) -> None:
+    report = await shop.begin_report("hats")
+    migration = shop.migrate("UPDATE hats SET price = price * 100", "ALTER TABLE hats ADD note text")
+    await shop.until_migration(WAITS)
+    assert await shop.ask("SELECT min(price) FROM hats") == 500
+    await report.execute("COMMIT")
+    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "BEGIN; UPDATE hats SET price = price * 100; COMMIT; ALTER TABLE hats ADD note text",
+        "DO $$ BEGIN UPDATE hats SET price = price * 100; COMMIT; ALTER TABLE hats ADD note text; END $$",
+    ],
+)
+async def test_a_request_that_has_committed_a_part_is_stopped_and_not_repeated(shop: Shop, script: str) -> None:
+    await shop.begin_report("hats")
+    migration = shop.migrate(script, budget_s=0.5)
+    await shop.until_migration(WAITS)
+    assert await shop.ask("SELECT min(price) FROM hats") == 500
+    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 500)
+
+
+async def test_it_is_not_repeated_if_what_it_has_read_has_changed(
+    shop: Shop, capfd: pytest.CaptureFixture[str]
+) -> None:
+    report = await shop.begin_report("hats")
+    migration = shop.migrate("BEGIN", "SELECT price FROM hats ORDER BY id", "ALTER TABLE hats ADD note text", "COMMIT")
+    await shop.until_migration(WAITS)
+    await shop.ask("UPDATE hats SET price = 6")
+    await report.execute("COMMIT")
+    assert (await migration, await shop.list_columns()) == (1, "id name price")
+    assert "its rows had changed" in capfd.readouterr().out
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+async def test_a_long_lock_is_rolled_back_once_a_customer_waits(
+    shop: Shop, driver: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    await shop.ask("CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1 FROM pg_sleep(600)'")
+    changes = ("BEGIN", "ALTER TABLE hats ADD note text", "CREATE INDEX ON hats (slow(id))", "COMMIT")
+    migration = shop.migrate(*changes, driver=driver, budget_s=0.2)
+    await shop.until_migration("wait_event = 'PgSleep' AND query_start < now() - interval '0.6 s'")
+    await shop.ask("INSERT INTO hats VALUES (3)")
+    assert (await migration, await shop.list_columns()) == (1, "id name price")
+    cause, remedy = find_stop(capfd.readouterr().out)
+    assert "CREATE INDEX ON hats" in cause
+    assert "CONCURRENTLY" in remedy
+    assert "--pause" in remedy
+
+
+async def test_locked_rows_count_and_so_does_a_tool_that_is_busy_itself(shop: Shop) -> None:
+    until_stopped = f"\\! until [ -e {shop.directory}/go ]; do sleep 0.05; done"
+    migration = shop.migrate("BEGIN", "UPDATE hats SET price = 0", until_stopped, "COMMIT", driver="psql", budget_s=0.2)
+    await shop.until_migration("state = 'idle in transaction' AND backend_xid IS NOT NULL")
+    await shop.ask("UPDATE hats SET price = 9 WHERE id = 1")
+    (shop.directory / "go").touch()
+    assert (await migration, await shop.ask("SELECT sum(price) FROM hats")) == (1, 16)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+async def test_an_incompatible_change_commits_only_in_a_hold(shop: Shop, driver: str) -> None:
+    migration = shop.migrate("BEGIN", *DJANGO_ADD_FIELD, RECORD, "COMMIT", driver=driver)
+    assert (await shop.until_hold()).text == "requires a value for hats.size"
+    # A request that was under way runs into the lock, and must still find the old schema.
+    await shop.ask("INSERT INTO hats (id) VALUES (3)")
+    assert await shop.list_columns() == "id name price"
+    shop.grant()
+    assert await migration == 0
+    assert (await shop.list_columns(), shop.list_kinds()) == ("id name price size", "hold incompatible")
+    assert await shop.ask("SELECT count(*) FROM coats") == 1
+
+
+@pytest.mark.parametrize(
+    ("statement", "change"),
+    [
+        ("ALTER TABLE hats DROP name", "drops or renames hats.name"),
+        ("ALTER TABLE hats RENAME name TO title", "drops or renames hats.name"),
+        ("ALTER TABLE hats ALTER name TYPE varchar(99)", "changes the type of hats.name"),
+        ("ALTER TABLE hats ALTER name SET NOT NULL", "requires a value for hats.name"),
+        ("ALTER TABLE coats RENAME TO cloaks", "drops or renames coats"),
+        ("DO $$ BEGIN DROP TABLE coats; END $$", "drops or renames coats"),
+    ],
+)
+async def test_the_server_tells_what_is_incompatible(shop: Shop, statement: str, change: str) -> None:
+    migration = shop.migrate("BEGIN", statement, "COMMIT", driver="psql")
+    assert (await shop.until_hold()).text == change
+    shop.grant(REFUSAL)
+    assert (await migration, await shop.list_columns(), await shop.ask("SELECT count(*) FROM coats")) == (
+        1,
+        "id name price",
+        0,
+    )
+
+
+@pytest.mark.parametrize("statement", ["ALTER TABLE hats DROP name", "BEGIN; ALTER TABLE hats DROP name; COMMIT"])
+async def test_a_statement_that_commits_by_itself_is_held_before_it_runs(shop: Shop, statement: str) -> None:
+    migration = shop.migrate(statement, driver="psql")
+    await shop.until_hold()
+    assert await shop.ask("SELECT min(name) FROM hats") == "a"
+    shop.grant()
+    assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
+
+
+@pytest.mark.parametrize("ending", [("ROLLBACK",), ("ALTER TABLE hats ADD name varchar(9)", "COMMIT")])
+async def test_a_hold_ends_if_the_transaction_leaves_a_compatible_schema(shop: Shop, ending: tuple[str, ...]) -> None:
+    migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", *ending, "SELECT 1", driver="psql")
+    await shop.until_hold()
+    shop.grant()
+    assert (await migration, shop.list_kinds()) == (0, "hold release")
+
+
+async def test_held_requests_count_as_waiting_customers(shop: Shop) -> None:
+    migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "SELECT pg_sleep(600)", "COMMIT", budget_s=0.2)
+    await shop.until_hold()
+    shop.grant()
+    assert (await migration, await shop.list_columns(), shop.list_kinds()) == (1, "id name price", "hold release")
+
+
+async def test_a_hold_is_given_up_while_a_report_is_in_the_way(shop: Shop) -> None:
+    migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "COMMIT")
+    await shop.until_hold()
+    report = await shop.begin_report("hats")
+    shop.grant()
+    await until(shop.list_kinds, "the hold has ended", equals="hold release news")
+    await report.execute("COMMIT")
+    await shop.until_hold(2)
+    shop.grant(2)
+    assert (await migration, await shop.list_columns()) == (0, "id price")
+
+
+async def test_after_an_incompatible_commit_it_is_not_stopped(shop: Shop) -> None:
+    later = ("BEGIN", "LOCK hats", "SELECT pg_sleep(2)", "COMMIT")
+    migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "COMMIT", *later, budget_s=1.0)
+    await shop.until_hold()
+    shop.grant()
+    await until(shop.list_kinds, "it has committed", equals="hold incompatible")
+    await asyncio.gather(*(shop.ask("SELECT pg_sleep(0.2); SELECT FROM hats") for _ in range(2)))
+    assert await migration == 0
+
+
+async def test_copy_and_errors_and_large_results_pass(shop: Shop) -> None:
+    (shop.directory / "rows").write_text("".join(f"{number}\n" for number in range(50_000)))
+    copies = (f"\\copy coats FROM {shop.directory}/rows", f"\\copy coats TO {shop.directory}/copy")
+    assert await shop.migrate("BEGIN", *copies, "COMMIT", driver="psql") == 0
+    assert (shop.directory / "copy").read_text() == (shop.directory / "rows").read_text()
+    assert await shop.migrate("SELECT 1 / 0", driver="asyncpg") == 1
+
+
+async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> None:
+    await shop.migrate("SELECT 1", driver="psql", PGSSLMODE="require")
+    assert "insists on TLS" in shop.read_events()[0].text
