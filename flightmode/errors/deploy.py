@@ -37,7 +37,7 @@ class BuildFailed(ProvisionError):
 
 
 class MigrationFailed(ProvisionError):
-    """`app.migrate` has failed, or has kept customers waiting. No machine got the release. See docs/how-to/migrations.md."""
+    """`app.migrate` has failed, or was stopped (docs/how-to/migrations.md). No machine got the release."""
 
     code = "FM823"
     exit_status = 65

@@ -18,7 +18,8 @@ from tests.wait import until
 
 _PSYCOPG = """
 import os, sys, psycopg
-with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as connection:
+url = os.environ["DATABASE_URL"].replace("+asyncpg", "").partition("?")[0]
+with psycopg.connect(url, autocommit=True) as connection:
     for statement in sys.argv[1:]:
         connection.execute(statement)
 """

@@ -154,7 +154,7 @@ async def test_an_incompatible_change_commits_only_in_a_hold(shop: Shop, driver:
         ("ALTER TABLE hats ALTER name TYPE varchar(99)", "changes the type of hats.name"),
         ("ALTER TABLE hats ALTER name SET NOT NULL", "requires a value for hats.name"),
         ("ALTER TABLE coats RENAME TO cloaks", "drops or renames coats"),
-        ("DO $$ BEGIN DROP TABLE coats; END $$", "drops or renames coats"),
+        ("DO $$ BEGIN DROP TABLE coats; END; $$", "drops or renames coats"),
     ],
 )
 async def test_the_server_tells_what_is_incompatible(shop: Shop, statement: str, change: str) -> None:
@@ -220,6 +220,28 @@ async def test_copy_and_errors_and_large_results_pass(shop: Shop) -> None:
     assert await shop.migrate("BEGIN", *copies, "COMMIT", driver="psql") == 0
     assert (shop.directory / "copy").read_text() == (shop.directory / "rows").read_text()
     assert await shop.migrate("SELECT 1 / 0", driver="asyncpg") == 1
+
+
+async def test_another_drivers_url_and_the_users_own_options_work(shop: Shop) -> None:
+    url = f"{shop.url.replace('://', '+asyncpg://')}?prepared_statement_cache_size=0"
+    variables = {"DATABASE_URL": url, "PGOPTIONS": "-c lock_timeout=10000 -c lock_timeout=1"}
+    statement = "SELECT 1 / (current_setting('lock_timeout') = '10s')::int"
+    assert await shop.migrate(statement, **variables) == 0
+
+
+async def test_a_stopped_script_that_has_committed_an_incompatible_part_says_so(shop: Shop) -> None:
+    migration = shop.migrate("BEGIN; ALTER TABLE hats DROP name; COMMIT; SELECT pg_sleep(600)", budget_s=1.0)
+    await shop.until_hold()
+    shop.grant()
+    assert (await migration, await shop.list_columns(), shop.list_kinds()) == (1, "id price", "hold incompatible")
+
+
+async def test_a_function_that_drops_a_column_is_held_at_the_commit(shop: Shop) -> None:
+    await shop.ask("CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS 'BEGIN ALTER TABLE hats DROP name; END'")
+    migration = shop.migrate("BEGIN", "SELECT f()", "COMMIT")
+    assert (await shop.until_hold()).text == "drops or renames hats.name"
+    shop.grant()
+    assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
 
 
 async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> None:

@@ -58,9 +58,12 @@ class DeployHold:
         is_held = self._renewal is not None and not self._renewal.done()
         if not is_held:
             await self._stop_tasks()
-            if problem := await self._stop_requests():
-                return problem
+            # The running requests may take longer than a lease.
+            self._deadline_s = math.inf
             self._renewal = start_reported_task(self._keep_renewing())
+            if problem := await self._stop_requests():
+                await self.end()
+                return problem
         self._deadline_s = math.inf if self.is_pause else _now_s() + within_s
         return None
 
@@ -95,7 +98,6 @@ class DeployHold:
             results = await run_on_each(machines.present_names, partial(machines.run_step, step=step))
             for name, result in results.items():
                 if result.status != 0:
-                    await self._tell_machines("end")
                     return Problem(f"requests can't be held on {name}: {failure_output(result)}")
             running = sum(int(result.out) for result in results.values() if result.out.strip().isdecimal())
             if not running or number == len(drains_s):
@@ -105,7 +107,10 @@ class DeployHold:
             await asyncio.sleep(_BETWEEN_DRAINS_S)
         if running:
             machines.report(Caution(f"Continuing, although that may fail {format_count(running, 'slow request')}."))
-        machines.report("visitors get the maintenance page" if self.is_pause else "holding requests")
+        if not machines.config.entry.domains:
+            machines.report(Caution("Without [entry] there is no maintenance page, so requests may hang or fail."))
+        else:
+            machines.report("visitors get the maintenance page" if self.is_pause else "holding requests")
         return None
 
     async def _keep_renewing(self) -> None:

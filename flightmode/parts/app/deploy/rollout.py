@@ -22,6 +22,7 @@ from flightmode.parts.app.deploy.rules.next_step import (
     DeployStepKind,
     begin_deploy,
     end_deploy,
+    is_schema_incompatible,
     is_unstarted,
     next_step,
     record_step_result,
@@ -98,8 +99,11 @@ class DeployRollout:
         self._hold = DeployHold(machines, is_pause=inputs.pauses)
         try:
             await self._run_steps(inputs)
-        finally:
-            await self._hold.end()
+        except BaseException:
+            fits_schema = not self._incompatible and not is_schema_incompatible(machines.record, machines.present)
+            await self._hold.end(resumes_workers=fits_schema and not self.progress.switched)
+            raise
+        await self._hold.end()
         await self._end(release)
 
     async def _run_steps(self, inputs: DeployInputs) -> None:

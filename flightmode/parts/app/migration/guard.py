@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import os
+import re
 import secrets
 import time
 from collections.abc import Mapping, Sequence
@@ -21,7 +22,8 @@ from flightmode.parts.app.migration.rules.schema import Catalog
 from flightmode.parts.app.migration.session import MigrationSession, Peer, SessionContext
 
 _WATCH_WITHIN_S: Final = 60.0
-_ROLLED_BACK: Final = "That transaction was rolled back. Migrations that were complete before it stay applied."
+_LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
+_ROLLED_BACK: Final = "That transaction was rolled back. Any that the migration had committed before it stay."
 _PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
 _UNGUARDED: Final = "so customers are not protected from it. See docs/how-to/migrations.md"
 
@@ -47,7 +49,7 @@ class MigrationGuard:
         self._name = f"migration {secrets.token_hex(4)}-"
         self._numbers = itertools.count(1)
         self._hold = GuardHold(settings)
-        self._watch = LockWatch(variables["DATABASE_URL"])
+        self._watch = LockWatch(settings.proxy_host, settings.proxy_port, variables["DATABASE_URL"])
         self._sessions = dict[str, _Watched]()
         self._baselines = dict[bytes, Catalog]()
         """The tables of each database, from before the migration."""
@@ -58,6 +60,9 @@ class MigrationGuard:
     async def run(self, command: Sequence[str]) -> int:
         """Return the command's exit status, or 1 if it was stopped."""
         settings = self._settings
+        if settings.proxy_host not in _LOOPBACK:
+            self._hold.tell(EventKind.CAUTION, f"proxy.host makes the migration use TLS, {_UNGUARDED}")
+            return await _run_command(command, self._variables)
         server = await asyncio.start_server(self._serve, settings.proxy_host, 0)
         port = server.sockets[0].getsockname()[1]
         redirected = redirect_variables(self._variables, settings.proxy_host, settings.proxy_port, port)
@@ -110,7 +115,8 @@ class MigrationGuard:
         await self._wait_for_watch()
         name = f"{self._name}{next(self._numbers)}"
         parameters = messages.parse_startup(startup) | {b"application_name": name.encode()}
-        if options := parameters.pop(b"options", b"").replace(self._settings.fallback_option.encode(), b"").strip():
+        fallback = re.escape(self._settings.fallback_option.encode()) + rb"(?!\S)"
+        if options := re.sub(fallback, b"", parameters.pop(b"options", b"")).strip():
             parameters[b"options"] = options
         database = parameters.get(b"database") or parameters.get(b"user", b"")
         server = await self._connect()
@@ -172,7 +178,9 @@ class MigrationGuard:
         state = TransactionState(
             None if since_s is None else now_s - since_s,
             Obstacle.HOLD if session.waits_for_hold and held_since_s is None else locks.find_obstacle(own_waits),
-            session.transcript.is_repeatable,
+            # New IDs would differ in a repetition, which stops the migration.
+            session.transcript.is_repeatable
+            and not (self._hold.is_incompatible and session.transcript.has_changed_rows),
             self._hold.is_incompatible,
         )
         if (verdict := locks.judge_transaction(state, self._settings.budget_s)) is not Verdict.CONTINUE:

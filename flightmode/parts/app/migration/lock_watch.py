@@ -3,8 +3,10 @@
 import asyncio
 from collections.abc import Callable
 from typing import Final
+from urllib.parse import unquote, urlsplit
 
 import psycopg
+from psycopg.conninfo import make_conninfo
 
 from flightmode.parts.app.migration.rules.locks import LockWait
 
@@ -28,8 +30,18 @@ _PIN: Final = "SELECT pg_catalog.pg_advisory_lock_shared(pg_catalog.hashtext('fl
 class LockWatch:
     """The latest view of the server's locks.  It is empty while the server does not answer."""
 
-    def __init__(self, url: str) -> None:
-        self._url = url
+    def __init__(self, host: str, port: int, url: str) -> None:
+        """Only the login is taken from `url`, which may have the scheme and the options of another driver."""
+        parts = urlsplit(url)
+        login = {"user": parts.username, "password": parts.password, "dbname": parts.path.removeprefix("/")}
+        self._address = make_conninfo(
+            host=host,
+            port=port,
+            application_name="flightmode migration guard",
+            options="-c jit=off",
+            sslmode="disable",
+            **{name: unquote(value or "") for name, value in login.items()},
+        )
         self.is_connected = asyncio.Event()
         self.problem = "it does not answer"
         self.waits: list[LockWait] = []
@@ -48,9 +60,7 @@ class LockWatch:
             await asyncio.sleep(_RECONNECT_S)
 
     async def _watch(self, is_needed: Callable[[], bool]) -> None:
-        async with await psycopg.AsyncConnection.connect(
-            self._url, autocommit=True, application_name="flightmode migration guard", options="-c jit=off"
-        ) as connection:
+        async with await psycopg.AsyncConnection.connect(self._address, autocommit=True) as connection:
             await connection.execute(_PIN)
             self.is_connected.set()
             while True:

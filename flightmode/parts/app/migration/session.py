@@ -18,7 +18,7 @@ from flightmode.parts.app.migration.rules.transcript import Request, Transcript,
 
 _KEPT_BACK_MESSAGES: Final = 1000
 _QUOTED_CHARACTERS: Final = 300
-_SPLIT: Final = "Change the rows in one migration, and the schema in another."
+_SPLIT: Final = "Change the rows in one deploy, and the schema in another."
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class SessionContext:
 
 
 class _Interrupted(Exception):
-    """The guard's verdict is due.  The server is ready for a query, unless the verdict is STOP."""
+    """The guard's verdict is due.  The server is ready for a query."""
 
 
 class MigrationSession:
@@ -75,6 +75,7 @@ class MigrationSession:
         self._kept_back: list[Message] = []
         self._tags: list[str] = []
         self._is_running = False
+        self._is_extended = False
         self._verdict = Verdict.CONTINUE
         self._cancel: asyncio.Task[None] | None = None
         self._may_forward = asyncio.Event()
@@ -143,12 +144,24 @@ class MigrationSession:
             await self._may_forward.wait()
 
     async def _hold_before_commit(self, statement: str) -> None:
-        """A statement that commits by itself leaves no moment for a look at the catalog, so its text decides."""
-        is_outside_block = self._status == messages.IDLE
-        if (is_outside_block or ends_transaction(statement)) and schema.looks_incompatible(statement):
+        """Wait for a hold if this statement is about to commit an incompatible change.
+
+        One that commits its own changes leaves no moment for a look at the catalog, so its text decides.
+        """
+        hold = self._context.hold
+        is_in_block = self._status != messages.IDLE
+        if hold.is_incompatible or (is_in_block and not ends_transaction(statement)):
+            return
+        if schema.looks_incompatible(statement):
             self._changes = self._changes or (f"runs {_quote(statement)}",)
-            await self._context.hold.acquire(self.name, self._changes)
-            await self._wait_for_turn()
+        elif is_in_block and self._status != messages.FAILED and self._request is None:
+            # A function may have changed a table, which no command tag shows.
+            await self._compare_catalog(is_complete=False)
+            if self._verdict is Verdict.CONTINUE:
+                self._may_forward.set()
+        if self._changes:
+            await hold.acquire(self.name, self._changes)
+        await self._wait_for_turn()
 
     def _forward(self, message: Message) -> None:
         # After an error in COPY, the client may still send its data, which the server ignores.
@@ -161,6 +174,7 @@ class MigrationSession:
         self.transcript.add_message(message)
         self._server.send(message)
         if message.kind in messages.ENDS_REQUEST:
+            self._is_extended = message.kind == messages.SYNC
             self._may_forward.clear()
 
     # From the server
@@ -203,6 +217,8 @@ class MigrationSession:
             if message.kind == messages.READY:
                 return await self._finish_request()
             if message.kind == messages.COPY_IN:
+                # The server has ignored the Sync, and waits for another.
+                request.is_complete &= not self._is_extended
                 self._may_forward.set()
             # While the client may send, it may also be waiting for this.
             if self._may_forward.is_set() or len(self._kept_back) >= _KEPT_BACK_MESSAGES:
@@ -219,11 +235,10 @@ class MigrationSession:
         if not is_cancel or self._verdict is Verdict.CONTINUE:
             return message
         self._may_forward.clear()
-        if self._verdict is Verdict.GIVE_WAY and self.transcript.is_repeatable:
-            if not request.is_complete:
-                self._server.send(Message(messages.SYNC))
-            while (await self._read_server()).kind != messages.READY:
-                continue
+        if not request.is_complete:
+            self._server.send(Message(messages.SYNC))
+        while (await self._read_server()).kind != messages.READY:
+            continue
         raise _Interrupted
 
     async def _read_server(self) -> Message:
@@ -277,9 +292,7 @@ class MigrationSession:
         is_over = self._status == messages.IDLE
         has_committed = "COMMIT" in tags
         if any(map(schema.may_change_tables, tags)):
-            is_complete = is_over or has_committed
-            catalog = await self.read_catalog(schema.ALL_TABLES if is_complete else schema.LOCKED_TABLES)
-            self._changes = schema.list_incompatible_changes(self._baseline, catalog, is_complete=is_complete)
+            await self._compare_catalog(is_complete=is_over or has_committed)
         elif is_over and not has_committed:
             self._changes = ()
         if self._changes and (is_over or has_committed):
@@ -289,8 +302,14 @@ class MigrationSession:
         elif is_over:
             hold.release(self.name)
 
+    async def _compare_catalog(self, *, is_complete: bool) -> None:
+        catalog = await self.read_catalog(schema.ALL_TABLES if is_complete else schema.LOCKED_TABLES)
+        self._changes = schema.list_incompatible_changes(self._baseline, catalog, is_complete=is_complete)
+
     async def _wait_for_hold(self) -> None:
         """Raises _Interrupted if a customer runs into the transaction's locks meanwhile."""
+        if self._context.hold.granted_s is None:
+            await self._run_own(messages.build_query("SET LOCAL idle_in_transaction_session_timeout = 0"))
         self.waits_for_hold = True
         acquired = asyncio.create_task(self._context.hold.acquire(self.name, self._changes))
         try:
@@ -308,12 +327,17 @@ class MigrationSession:
 
     async def _give_way(self) -> None:
         """Roll back, and wait until the transaction may be tried again.  Raises MigrationStopped."""
-        if self._verdict is Verdict.STOP or not self.transcript.is_repeatable:
-            raise self._build_stop()
         self._kept_back.clear()
         await self._wait_for_cancel()
         if self._status != messages.IDLE:
             await self._run_own(messages.build_query("ROLLBACK"))
+        if not self.transcript.is_repeatable:
+            # The request may have committed a part of its work.
+            await self._compare_catalog(is_complete=True)
+            if self._changes:
+                self._context.hold.note_commit(self._changes)
+        if self._verdict is Verdict.STOP or not self.transcript.is_repeatable:
+            raise self._build_stop()
         await self._run_own(*self.transcript.list_restoring_messages())
         self.tries += 1
         await self._context.wait_for_retry(self)
@@ -343,6 +367,8 @@ class MigrationSession:
         self._tags = []
         self._is_running = True
         self._server.send(*request.messages)
+        for sent in request.messages:
+            self.statement = self.transcript.find_statement(sent) or self.statement
         digest = b""
         compared = 0
         while compared < request.delivered and self._is_running:

@@ -42,6 +42,7 @@ def main() -> None:
         try:
             has_entry = (kind or action == "end") and apply_hold(entry, kind)
             if wait_s:
+                state.close()
                 print(wait_for_requests(entry, float(wait_s[0])) if has_entry else 0)
         except (OSError, ValueError) as failure:
             sys.exit(f"the web entry does not answer: {failure}")

@@ -121,10 +121,13 @@ def begin_deploy(record: DeployRecord, release: str, *, is_rollback: bool) -> De
 
 
 def end_deploy(record: DeployRecord, machines: Sequence[DeployMachineState], progress: DeployProgress) -> DeployRecord:
-    """Return the record after `DeployStepKind.END`.  It stays open if a failed release could not go back."""
+    """Return the record after `DeployStepKind.END`.  It stays open if a failed release could not go back.
+
+    A failed release that is kept counts as the good one, so that a failed repair returns to it.
+    """
     target = record.target
     history = record.history
-    if progress.failure is not None:
+    if progress.failure is not None and not keeps_failed_release(record, machines, progress):
         if _rollback_targets(record, machines):
             return record
     elif record.is_rollback:
@@ -203,6 +206,9 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
             return replace(progress, taken_back=progress.taken_back | names)
         case DeployStepKind.SWITCH:
             return replace(progress, switched=progress.switched | names)
+        case DeployStepKind.MIGRATE:
+            # Its hold may have paused the workers again.
+            return replace(progress, resumed=frozenset())
         case DeployStepKind.SWITCH_ALL:
             return replace(progress, switched=progress.switched | names, paused=progress.paused - names)
         case DeployStepKind.UNDRAIN:
@@ -215,7 +221,7 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
         case DeployStepKind.DRAIN_LEFT_OUT:
             return replace(progress, has_drained_left_out=True)
         case _:
-            # The machines themselves remember a build and a migration.
+            # The machines themselves remember a build.
             return progress
 
 

@@ -28,15 +28,18 @@ _REMEDIES: Final = (
     ),
     (
         r"ALTER\b.*\b(REFERENCES|CHECK)\b",
-        "Add the constraint as NOT VALID, and run VALIDATE CONSTRAINT in a later migration.",
+        "Add the constraint as NOT VALID, and run VALIDATE CONSTRAINT in a later deploy.",
     ),
     (r"ALTER\b.*\bTYPE\b", "Add a column of the new type, fill it in small transactions, and then switch to it."),
     (
         r"ALTER\b.*\bSET\s+NOT\s+NULL\b",
-        "First add CHECK (column IS NOT NULL) as NOT VALID, and run VALIDATE CONSTRAINT in a later migration.",
+        "First add CHECK (column IS NOT NULL) as NOT VALID, and run VALIDATE CONSTRAINT in a later deploy.",
     ),
 )
-_BATCHES: Final = "Change many rows in small transactions, in a migration of their own (`atomic = False` in Django)."
+_BATCHES: Final = (
+    "Change many rows in small transactions, in a migration of their own. Django needs `atomic = False` for that, and "
+    "Alembic an `autocommit_block()`."
+)
 
 
 @dataclass(frozen=True, slots=True)

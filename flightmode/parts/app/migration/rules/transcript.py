@@ -15,6 +15,7 @@ from flightmode.parts.app.migration.rules.messages import Message
 LARGEST_BYTES: Final = 16 * 1024 * 1024
 _MESSAGE_BYTES: Final = 200
 """The memory that a recorded message takes besides its body."""
+_QUOTED: Final = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(\$\w*\$).*?\1""", re.DOTALL)
 _ENDS_TRANSACTION: Final = re.compile(r"\bCOMMIT\b|(^|;)\s*END\s*(TRANSACTION|WORK|AND\b|;|$)", re.IGNORECASE)
 _MAY_COMMIT_INSIDE: Final = re.compile(r"\b(CALL|CONCURRENTLY|VACUUM)\b|\bDO\b.*\bCOMMIT\b", re.IGNORECASE | re.DOTALL)
 """Outside a transaction block, these statements commit parts of their work without saying so."""
@@ -45,6 +46,7 @@ class Transcript:
     """What the names that this transaction uses stood for at its start."""
     requests: list[Request] = field(default_factory=list)
     is_repeatable: bool = True
+    has_changed_rows: bool = False
     size_bytes: int = 0
 
     def begin_request(self, *, is_in_block: bool) -> Request:
@@ -80,8 +82,9 @@ class Transcript:
 
     def note_response(self, message: Message) -> None:
         """Note what the server has sent."""
-        has_committed = message.kind == messages.COMPLETE and message.read_string().startswith(("COMMIT", "PREPARE T"))
-        if has_committed or message.kind == messages.COPY_IN:
+        tag = message.read_string() if message.kind == messages.COMPLETE else ""
+        self.has_changed_rows |= tag.startswith(("INSERT", "UPDATE", "DELETE", "MERGE"))
+        if tag.startswith(("COMMIT", "PREPARE TRANSACTION")) or message.kind == messages.COPY_IN:
             self.is_repeatable = False
 
     def note_delivery(self, message: Message) -> None:
@@ -104,7 +107,7 @@ class Transcript:
 
 def ends_transaction(statement: str) -> bool:
     """Whether this text may commit a transaction block."""
-    return _ENDS_TRANSACTION.search(statement) is not None
+    return _ENDS_TRANSACTION.search(_QUOTED.sub(" ", statement)) is not None
 
 
 def extend_digest(digest: bytes, message: Message) -> bytes:
