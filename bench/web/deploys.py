@@ -4,7 +4,7 @@
 
 It needs root.  A small Django project runs behind the entries of two machines.  After the first
 deploy, each round deploys a change of code, provisions with nothing to do, and then changes a
-variable of [app.environment] together with a secret.
+variable of [app.environment] together with a secret: with `env set`, or with `provision` in a checkout that lacks it.
 
 Each checkout has its own cluster, and both stay up.  Their rounds alternate, so that other work on
 the machine slows both alike.  The resting cluster takes a little of the processors, and has no customers.
@@ -76,20 +76,21 @@ class DeployBench:
     site: Shop
     project: Path
     is_verbose: bool
+    has_env_command: bool
     timings: list[Timing] = field(default_factory=list)
 
-    def run_command(self, *words: str) -> Lines:
+    def run_command(self, *words: str, stdin: str = "") -> Lines:
         """Type a command of this cluster's Flightmode."""
         me = self.site.me
-        lines = time_lines([*me.program, *words, "--config", str(me.toml)], me.environment or os.environ)
+        lines = time_lines([*me.program, *words, "--config", str(me.toml)], me.environment or os.environ, stdin)
         if self.is_verbose:
             print(format_lines(lines))
         return lines
 
-    def measure_command(self, case: str, verb: str, customers: Customers | None = None) -> None:
+    def measure_command(self, case: str, *words: str, customers: Customers | None = None, stdin: str = "") -> None:
         """Time a command, and print its figures."""
         before, began_s = self.read_unit_starts(), time.monotonic()
-        lines = self.run_command(verb)
+        lines = self.run_command(*words, stdin=stdin)
         after = self.read_unit_starts()
         restarted = sorted(each for each, at_s in after.items() if before.get(each) != at_s)
         webs = [name for name, unit in restarted if unit == WEB_UNIT]
@@ -143,13 +144,17 @@ class DeployBench:
     def _measure_daily_commands(self, number: int, customers: Customers) -> None:
         commit(self.project, {"hats/urls.py": f"{URLS}ROUND = {number}\n"})
         self.wait_for_idle_entries()
-        self.measure_command(_CODE, "deploy", customers)
-        self.measure_command(_EMPTY, "provision", customers)
+        self.measure_command(_CODE, "deploy", customers=customers)
+        self.measure_command(_EMPTY, "provision", customers=customers)
+        self.wait_for_idle_entries()
+        if self.has_env_command:
+            words = ("env", "set", f"MODE_{number}=new", "--secret", f"ROUND_{number}")
+            self.measure_command(_VARIABLE, *words, customers=customers, stdin="yes\n")
+            return
         self.site.me.sets("app.environment", f'MODE_{number} = "new"\n')
         with (self.site.me.home / "secrets/app.env").open("a") as variables:
             variables.write(f"\nROUND_{number}=yes\n")
-        self.wait_for_idle_entries()
-        self.measure_command(_VARIABLE, "provision", customers)
+        self.measure_command(_VARIABLE, "provision", customers=customers)
 
 
 def prepare_release(side: Path) -> tuple[Installation, Disk]:
@@ -232,7 +237,8 @@ def main(
         for side in sides:
             print(f"\n{side}")
             site = stack.enter_context(boot_hosts(side, *releases[side]))
-            benches[side] = DeployBench(site, create_project(site, has_worker=worker), verbose)
+            has_env_command = (side / "flightmode/cli/commands/env.py").exists()
+            benches[side] = DeployBench(site, create_project(site, has_worker=worker), verbose, has_env_command)
             stack.callback(print_summary, side, benches[side].timings)
             benches[side].measure_first_day()
         measure_rounds(benches, rounds, until_s)

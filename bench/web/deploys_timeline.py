@@ -25,12 +25,12 @@ Lines = Sequence[tuple[float, str]]
 """Each line with the seconds since the command's start.  An empty last one marks its end."""
 
 
-def time_lines(argv: Sequence[str], environment: Mapping[str, str]) -> Lines:
-    """Run a command.  Raises RuntimeError with its output if it fails."""
+def time_lines(argv: Sequence[str], environment: Mapping[str, str], stdin: str = "") -> Lines:
+    """Run a command with this short input.  Raises RuntimeError with its output if it fails."""
     began_s = time.monotonic()
     with subprocess.Popen(
         ["timeout", "900", *argv],
-        stdin=subprocess.DEVNULL,
+        stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -38,8 +38,11 @@ def time_lines(argv: Sequence[str], environment: Mapping[str, str]) -> Lines:
         cwd="/",
         start_new_session=True,
     ) as command:
+        assert command.stdin is not None
         assert command.stdout is not None
         try:
+            command.stdin.write(stdin)
+            command.stdin.close()
             lines = [(time.monotonic() - began_s, line.strip()) for line in command.stdout]
             command.wait()
         finally:

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from flightmode.cli.output import out, print_json
 from flightmode.config.derived.derive_entry_site import DNS_SECRET, site_of
 from flightmode.config.derived.derived_values import login_of
+from flightmode.model.app.app_paths import SECRETS_FILE
 from flightmode.model.app.image_release import IMAGE_COMMAND
 from flightmode.operations.backups.init_options import list_missing_key_files
 from flightmode.operations.init import NewClusterDir
 from flightmode.operations.local.config_file import list_nearby_configs
 from flightmode.parts.app.project.draft.description import ProjectDescription
 from flightmode.parts.app.project.draft.django import RETRY_MIDDLEWARE
-from flightmode.parts.app.project.init_options import SECRETS_FILE
 from flightmode.shell_template import sh
 
 

@@ -7,7 +7,7 @@ import typer
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, list_configs_below
 from flightmode.operations.local.keyless_copy import find_keyless_copy, refuse_keyless_copy
 
-_FOR_CI = ("deploy", "rollback", "status")
+_FOR_CI = ("deploy", "rollback", "releases", "status")
 """With CI's secret, these verbs need no cluster's directory."""
 
 

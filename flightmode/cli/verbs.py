@@ -23,7 +23,7 @@ _HIDDEN: Final = "Older names"
 """These verbs still work, but the help does not list them."""
 HOLD_DRILLS: Final = (
     *("provision", "upgrade", "config", "certs", "passwords", "node", "move", "destroy"),
-    *("deploy", "rollback", "restore", "undo", "import", "export", "secrets"),
+    *("deploy", "rollback", "restore", "undo", "import", "export", "secrets", "env"),
 )
 """The verbs that work on the cluster in steps, between which a drill's guard would see nothing."""
 
@@ -80,7 +80,7 @@ def _block_drills_while_running(command: Any, words: str) -> None:
 
     def invoke_holding(context: Any) -> Any:
         given = context.params
-        if any(given.get(each) for each in ("plan", "dry_run", "status")):
+        if words == "env list" or any(given.get(each) for each in ("plan", "dry_run", "status")):
             return invoke(context)
         from flightmode.parts.drills.operations.hold_off_drills import hold_drills
 
@@ -145,8 +145,8 @@ _PANELS: Final = {
     "Alerts and flights": "people alerts alerts:ack flight:fly flight:land drill status-page monitoring",
     "Your data": "url_and_psql:psql url_and_psql:url backup changes undo first-aid staging "
     "import_export:import import_export:export",
-    "Your application and its web traffic": "deploy:rollback ci run jobs entry entry:drain entry:undrain "
-    "entry:maintenance",
+    "Your application and its web traffic": "releases deploy:rollback env ci run jobs entry entry:drain "
+    "entry:undrain entry:maintenance",
     "Failover": "switchover failover pause pause:resume restart restart:reload restart:reinit",
     "Settings and secrets": "check config_certs_passwords:config config_certs_passwords:certs "
     "config_certs_passwords:passwords secrets regain",

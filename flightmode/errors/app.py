@@ -15,7 +15,8 @@ class AppSecretsWrong(ProvisionError):
 class AppChangeFailed(ProvisionError):
     """The application did not become healthy with the new `[app]` settings or secrets.
 
-    That machine got its previous settings back, and the machines after it were not changed.
+    That machine got its previous settings back, and the machines after it were not changed. `flightmode env` also
+    restores the machines before it, and your files.
     """
 
     code = "FM817"

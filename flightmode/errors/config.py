@@ -56,7 +56,7 @@ class FilesAlreadyExist(ConfigError):
 
 
 class DirectoryUnwritable(ConfigError):
-    """`flightmode init` or `regain` can't write to the given directory."""
+    """`flightmode init`, `regain` or `env` can't write to the given directory."""
 
     code = "FM404"
     exit_status = 73

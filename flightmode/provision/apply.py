@@ -10,7 +10,7 @@ from functools import partial
 from flightmode.changes_made import note_change
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
-from flightmode.model.hosts.durable_shell import render_durable_move, render_flushed
+from flightmode.model.hosts.durable_shell import render_flushed
 from flightmode.model.hosts.provision_progress import ProvisionProgress
 from flightmode.provision.adopt.adopt_obstacles import list_adoption_obstacles
 from flightmode.provision.checks.clock_check import (
@@ -30,7 +30,12 @@ from flightmode.provision.checks.postgres_package_check import (
 )
 from flightmode.provision.checks.postgres_settings_check import find_rejected_settings
 from flightmode.provision.checks.tuning_conflicts import find_tuning_conflicts
-from flightmode.provision.commands.rename_together import FINISH_RENAMES, locate_draft, render_renames
+from flightmode.provision.commands.rename_together import (
+    FINISH_RENAMES,
+    locate_draft,
+    render_quiet_rename,
+    render_renames,
+)
 from flightmode.provision.commands.restart_commands import NOT_YET
 from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost, HostRole
 from flightmode.provision.facts.detect_missed_revocation import (
@@ -49,7 +54,6 @@ from flightmode.provision.release.prepare import prepare_release_wheels
 from flightmode.provision.release.wheels import FlightmodeRelease
 from flightmode.provision.step import RUN_AGAIN
 from flightmode.remote.port import RemoteHost
-from flightmode.shell_template import sh
 
 LOOK_WITHIN_S = 120.0
 STEP_WITHIN_S = 900.0
@@ -312,18 +316,6 @@ async def upload_drafts(files: Sequence[DesiredFile], remote: RemoteHost) -> str
     if len(files) == 1 and files[0].keeps_time:
         return render_quiet_rename(files[0].path, files[0].equivalent_digest, files[0].stamp)
     return render_renames([each.path for each in files])
-
-
-def render_quiet_rename(target: str, digest: str, stamp: str = "") -> str:
-    """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
-    draft = locate_draft(target)
-    move = render_durable_move(sh(t"{draft}"), sh(t"{target}"))
-    if stamp:
-        # Before, because the run may be cut off.  After, because a service may have started in between.
-        move = sh(t"touch {stamp} && {move:raw} && touch {stamp}")
-    return sh(t"""[ "$(sha256sum < {target})" = {f"{digest}  -"} ] ||
-    {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
-touch -r {target} {draft} && {move:raw}""")
 
 
 async def _upload_file(file: DesiredFile, path: str, remote: RemoteHost) -> None:

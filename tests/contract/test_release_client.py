@@ -162,8 +162,8 @@ class Bed:
 async def bed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Bed]:
     made = Bed(tmp_path)
 
-    async def roll_back_by_ssh(_: Deployer, to: str = "") -> DeployResult:
-        made.by_ssh.append(to)
+    async def roll_back_by_ssh(_: Deployer, to: str = "", *, is_chosen: bool = False) -> DeployResult:
+        made.by_ssh.append(f"chosen {to}" if is_chosen else to)
         return DeployResult(NODES, "by-ssh")
 
     monkeypatch.setattr(Deployer, "rollback", roll_back_by_ssh)
@@ -382,6 +382,44 @@ async def test_ci_packs_by_the_clusters_settings_and_goes_back_only_once(bed: Be
     await bed.records.update(lambda record: replace(record, deploys=DeployRecord(history=("c", "by-ssh"))))
     with pytest.raises(NoEarlierRelease, match="CI goes back only from"):
         await bed.ci.rollback()
+
+
+async def test_the_owner_and_ci_choose_a_kept_release_and_a_repetition_goes_no_further(bed: Bed) -> None:
+    for orders in (bed.ci, bed.ci, bed.owner):
+        task, order = await bed.begin(orders.rollback("a"))
+        assert (order.request.release, order.request.is_chosen) == ("a", True)
+        await bed.end("a")
+        await task
+        assert (await orders.fetch_record()).outcomes[-1].order.request == replace(
+            order.request, settings={}, owner_files=None
+        )
+    await bed.stop_nodes(*NODES)
+    await bed.owner.rollback("a")
+    assert bed.by_ssh == ["chosen a"]
+
+
+async def test_a_chosen_release_survives_an_open_deploy_and_a_silent_runner_but_a_typo_stops_nothing(bed: Bed) -> None:
+    await bed.open_other_order(OrderKind.ROLLBACK)
+    with pytest.raises(DeployBusy, match="the rollback to x"):
+        await bed.owner.rollback("a")
+    await bed.open_other_order(OrderKind.DEPLOY)
+    with pytest.raises(NoEarlierRelease, match="They have: c, b, a"):
+        await bed.owner.rollback("z")
+    assert (await bed.records.read()).value.outcomes == ()
+    task = asyncio.create_task(bed.owner.rollback("a"))
+    await until(bed.read_order, holds=lambda order: order.request.release == "a")
+    await bed.end("a", "b", "c", error=OrderError(MachineLeftOut.code, "fra does not answer"))
+    await task
+    assert bed.by_ssh == ["chosen a"]
+
+
+async def test_a_restart_is_ordered_and_joins_only_a_restart_of_the_same_process(bed: Bed) -> None:
+    task = asyncio.create_task(bed.owner.restart(["web"]))
+    await until(bed.read_order, holds=lambda order: order is not None and order.request.process == "web")
+    with pytest.raises(DeployBusy, match="the restart of web"):
+        await bed.owner.restart(["worker-mail"])
+    await bed.end("a", "b", "c")
+    await task
 
 
 def test_a_deploy_joins_an_open_one_only_if_the_archive_is_the_same() -> None:

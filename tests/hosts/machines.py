@@ -73,7 +73,9 @@ class Founder:
     def toml(self) -> Path:
         return self.home / "flightmode.toml"
 
-    def types(self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None) -> Ran:
+    def types(
+        self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None, stdin: str = ""
+    ) -> Ran:
         """Run `flightmode …`, and print its output into the test's log.
 
         It gets its own session, as a person's command does.  The kernel shares the CPU by session,
@@ -84,7 +86,7 @@ class Founder:
         try:
             done = subprocess.run(
                 argv,
-                stdin=subprocess.DEVNULL,
+                input=stdin,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,

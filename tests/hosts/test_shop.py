@@ -141,16 +141,16 @@ def list_service_pids(site: Shop) -> list[str]:
     return [site.me.hosts.ssh(name, show) for name in (*WEBS, *DATABASE_NODES)]
 
 
-def a_secret_changes(site: Shop, customers: Customers) -> str:
+def a_variable_changes(site: Shop, customers: Customers) -> str:
     began_s, pids = time.monotonic(), list_service_pids(site)
     site.me.edits("start_s = 20\n", "start_s = 21\nstop_s = 29\n")
-    types(site, "echo 'SHOP_NAME=Duty free' >> cluster/secrets/shop.env")
-    ran = types(site, "flightmode provision")
+    ran = types(site, "flightmode env set 'SHOP_NAME=Duty free'")
     assert all("<h1>Duty free</h1>" in text for text in catalogues(site))
+    assert "nothing to do" not in types(site, "flightmode provision").out
     assert "nothing to do" in types(site, "flightmode provision").out
     assert all(pids)
     assert list_service_pids(site) == pids
-    return undisturbed(customers, began_s, f"a changed secret ({ran.took_s:.0f} s)")
+    return undisturbed(customers, began_s, f"a changed variable ({ran.took_s:.0f} s)")
 
 
 def the_password_changes(site: Shop, customers: Customers) -> str:
@@ -235,7 +235,7 @@ def test_the_shop_opens_and_is_changed_while_customers_buy() -> None:
             print(a_broken_release_is_taken_back(site, customers))
             print(a_deploy_is_killed_and_typed_again(site, customers))
             print(a_release_is_rolled_back(site, customers, to={f"Release {DEPLOYS}"}))
-            print(a_secret_changes(site, customers))
+            print(a_variable_changes(site, customers))
             print(the_password_changes(site, customers))
         print(no_order_is_lost(site, customers))
         print(the_job_ran_once_a_minute(site))

@@ -100,6 +100,9 @@ def test_a_crash_is_no_go_and_a_worker_that_runs_once_moves() -> None:
         before = me.hosts.ssh(holder, pid)
         me.does("switchover", "--yes")
         check_crash(me)
+        me.hosts.ssh("web", "systemctl stop flightmode-worker-mail")
+        me.does("restart", "--worker", "mail")
+        assert me.hosts.ssh("web", "systemctl is-active flightmode-worker-mail").strip() == "active"
         assert me.hosts.ssh(holder, pid) == before
 
         commit_project(project, "exit 3")

@@ -43,9 +43,13 @@ from flightmode.parts.history.bundle.collect_logs import CollectedLogs, read_sec
 from flightmode.postgres.proxy_library.trial_login import TRIAL_SCRIPT
 from flightmode.postgres.restore import serve_restore_command
 from flightmode.provision import apt_upgrade, carry_witness_store, plan_cluster_from_backup
-from flightmode.provision.apply import render_quiet_rename
 from flightmode.provision.commands import psql_commands
-from flightmode.provision.commands.rename_together import FINISH_RENAMES, render_renames, render_renames_unit
+from flightmode.provision.commands.rename_together import (
+    FINISH_RENAMES,
+    render_quiet_rename,
+    render_renames,
+    render_renames_unit,
+)
 from flightmode.provision.desired.desired_state import DesiredFile, DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import DebianCluster, UnitState

@@ -23,7 +23,7 @@ Name = Annotated[str, typer.Argument(help="A short name for the secret: github, 
 def _ci_group() -> None:
     """Let CI deploy, with a secret of its own.
 
-    With that secret in FLIGHTMODE_DEPLOY_SECRET, `deploy`, `rollback` and `status` need no SSH key and
+    With that secret in FLIGHTMODE_DEPLOY_SECRET, `deploy`, `rollback`, `releases` and `status` need no SSH key and
     no cluster directory. It works for no other command. With --config, they ignore it.
     """
 

@@ -125,26 +125,34 @@ def deploy(
 
 def rollback(
     context: typer.Context,
+    release: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[RELEASE]",
+            help="A kept release of `flightmode releases`, or the start of its name. Default: the previous one.",
+        ),
+    ] = None,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Roll back to the application's previous release. Migrations are not reverted.
+    """Roll back to the application's previous release, or to a chosen one. Migrations are not reverted.
 
-    After an interrupted deploy, it returns to the last release that all machines had. If the nodes or etcd are
-    unreachable, it falls back to SSH and reports that it skips draining and the flight check.
+    The machines delete the newer releases. After an interrupted deploy, the default is the last release that all
+    machines had. If the nodes or etcd are unreachable, it falls back to SSH and reports that it skips draining and
+    the flight check.
     """
     left_out = tuple(dict.fromkeys(without or ()))
     report = make_progress_printer(json=json, words=err)
     if access := choose_ci_access(context):
-        _print_result(*_run_timed(CiOrders(access, report, left_out, during_flight).rollback()), json=json)
+        _print_result(*_run_timed(CiOrders(access, report, left_out, during_flight).rollback(release)), json=json)
         return
     deployer = Deployer(load_cluster_dir(config), report, left_out)
 
     async def run_guarded() -> DeployResult:
         await refuse_known_flight(deployer.cluster_dir, during_flight=during_flight, report=report)
-        return await OwnerOrders(deployer, during_flight).rollback()
+        return await OwnerOrders(deployer, during_flight).rollback(release)
 
     _print_result(*_run_timed(run_guarded()), json=json, cluster_dir=deployer.cluster_dir)
 

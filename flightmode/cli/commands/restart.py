@@ -1,15 +1,19 @@
-"""`flightmode restart`, `reload`, `reinit`: act on the PostgreSQL of one node."""
+"""`flightmode restart`, `reload`, `reinit`: act on the PostgreSQL of one node, or restart the application."""
 
 import asyncio
+import time
 from typing import Annotated
 
 import typer
 
+from flightmode.cli.cancel_on_signal import run_cancellable
 from flightmode.cli.cluster_request_helpers import submit_and_print
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, DropCommits, TlsDirectory
-from flightmode.cli.output import err
-from flightmode.errors import NotConfirmed
+from flightmode.cli.output import err, out, print_json
+from flightmode.cli.progress import make_progress_printer
+from flightmode.errors import NotConfirmed, RequestWrong
+from flightmode.model.app.releases import WEB_SERVER
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_freshest_status
@@ -21,13 +25,54 @@ Node = Annotated[str, typer.Argument(help="The database node.", metavar="NODE")]
 
 
 def restart(
-    node: Node, config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, wait: Wait = 300, json: AsJson = False
+    node: Annotated[str | None, typer.Argument(help="The database node.", metavar="[NODE]")] = None,
+    app: Annotated[bool, typer.Option("--app", help="Restart your application and its workers.")] = False,
+    worker: Annotated[str | None, typer.Option(metavar="NAME", help="Restart one worker.")] = None,
+    config: ConfigPath = DEFAULT_CONFIG,
+    tls: TlsDirectory = None,
+    wait: Wait = 300,
+    json: AsJson = False,
 ) -> None:
-    """Restart PostgreSQL on a node. On the primary, writes stop during the restart.
+    """Restart your application, one worker, or PostgreSQL on a node.
 
-    To avoid that, restart the standby, run `flightmode switchover`, then restart the old primary.
+    The cluster restarts the application on one machine at a time, and stops at one that does not recover. A web server
+    is drained first, and workers finish their tasks.
+
+    On the primary, writes stop while PostgreSQL restarts. To avoid that, restart the standby, run
+    `flightmode switchover`, then restart the old primary.
     """
-    _request_for_each_node(load_cluster_dir(config), tls, "/restart", (node,), wait, json=json)
+    if (node is not None) == (app or worker is not None):
+        text = "name one thing to restart: --app, --worker NAME, or a database node for its PostgreSQL"
+        raise RequestWrong(text, hint="flightmode restart --help")
+    if node is not None:
+        _request_for_each_node(load_cluster_dir(config), tls, "/restart", (node,), wait, json=json)
+    elif tls is not None:
+        raise RequestWrong("--tls applies only to a node's PostgreSQL", hint="flightmode restart --help")
+    else:
+        _restart_application(load_cluster_dir(config), worker, json=json)
+
+
+def _restart_application(cluster_dir: ClusterDir, worker: str | None, *, json: bool) -> None:
+    # Imported here, because the other verbs start faster without them.
+    from flightmode.parts.app.deploy.orders.commands import OwnerOrders
+    from flightmode.parts.app.deploy.over_ssh import Deployer
+
+    app = cluster_dir.config.app
+    if not app.command:
+        raise RequestWrong(f"{cluster_dir.path} has no [app] with a command", hint="flightmode restart --help")
+    if worker is not None and worker not in app.workers:
+        known = f"choose from: {', '.join(app.workers)}" if app.workers else "[app.workers] has none"
+        raise RequestWrong(f"there is no worker {worker!r}; {known}", hint="flightmode restart --help")
+    processes = [WEB_SERVER, *(f"worker-{name}" for name in app.workers)] if worker is None else [f"worker-{worker}"]
+    began_s = time.monotonic()
+    orders = OwnerOrders(Deployer(cluster_dir, make_progress_printer(json=json, words=err)))
+    machines = run_cancellable(orders.restart(processes))
+    took_s = time.monotonic() - began_s
+    if json:
+        print_json({"processes": processes, "restarted": list(machines), "took_s": round(took_s, 1)})
+    else:
+        what = "the application" if worker is None else f"the worker {worker}"
+        out.print(f"{what} has restarted on {' and '.join(machines)}; this took {took_s:.0f} s")
 
 
 def reload(

@@ -21,6 +21,8 @@ DIRECTORY: Final = "/etc/flightmode/app"
 JOB_SETTINGS: Final = f"{DIRECTORY}/jobs.json"
 ENVIRONMENT: Final = f"{DIRECTORY}/environment"
 """For systemd's `EnvironmentFile`: the user's secrets and our variables.  Only root reads it."""
+SECRETS_FILE: Final = "secrets/app.env"
+"""Where `init` and `env set` put the user's secrets, in the cluster's directory."""
 RUN: Final = f"{DIRECTORY}/run"
 """The script `run RELEASE_DIRECTORY COMMAND`.  It runs a shell command in the project's directory,
 behind links, with the release's `.venv/bin` first on the PATH.  In an image, it runs the command there."""

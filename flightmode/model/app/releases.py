@@ -90,6 +90,8 @@ class OrderRequest:
     """Whether a rollback only gives up a deploy or a restart.  Without `release`, it goes to the wanted one."""
     pauses: bool = False
     """Whether visitors get the maintenance page while a deploy migrates and switches."""
+    is_chosen: bool = False
+    """Whether a rollback's `release` may be any that the machines keep.  Otherwise it must be the previous one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from shlex import join
 from typing import Final
 
-from flightmode.model.hosts.durable_shell import render_durable_write, render_flush_directories
+from flightmode.model.hosts.durable_shell import render_durable_move, render_durable_write, render_flush_directories
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.provision.desired.systemd_units import quote_argument
 from flightmode.shell_template import sh
@@ -27,6 +27,18 @@ _REMOVE_UNIT: Final = sh(t"rm -f {RENAMES_FILES} && {render_flush_directories(f'
 def locate_draft(path: str) -> str:
     """Return where a file's next content waits."""
     return f"{path}.flightmode-draft"
+
+
+def render_quiet_rename(target: str, digest: str, stamp: str = "") -> str:
+    """Replace only the inspected file.  The services may have read another run's, and would keep its settings."""
+    draft = locate_draft(target)
+    move = render_durable_move(sh(t"{draft}"), sh(t"{target}"))
+    if stamp:
+        # Before, because the run may be cut off.  After, because a service may have started in between.
+        move = sh(t"touch {stamp} && {move:raw} && touch {stamp}")
+    return sh(t"""[ "$(sha256sum < {target})" = {f"{digest}  -"} ] ||
+    {{ rm -f {draft}; echo 'somebody else has changed it during this run' >&2; exit 1; }}
+touch -r {target} {draft} && {move:raw}""")
 
 
 def render_renames(paths: Sequence[str]) -> str:

@@ -74,7 +74,8 @@ APP_SECRETS: Final = SecretKind(
     "your application's own secrets",
     (*_YOU, SecretHolder.APPLICATION),
     "whatever `app.secrets_file` and `app.staging.secrets_file` hold",
-    by_hand=f"Replace each at its provider, edit the file, {_PROVISION}",
+    by_hand="Replace each at its provider, and run `flightmode env set --secret NAME`. For the staging site, edit its "
+    "file, and run `flightmode deploy --staging`",
 )
 CI_SECRET: Final = SecretKind(
     "a secret for CI",

@@ -6,10 +6,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from flightmode.cli.commands import deploy
+from flightmode.cli.commands import deploy, releases
 from flightmode.config import parse_config
 from flightmode.config.app import Application
 from flightmode.errors import NodeUnreachable, RequestWrong
@@ -95,6 +96,44 @@ def test_only_a_known_flight_stops_a_rollback(
     assert "Skipping the drains" in ran.err
 
 
+def test_without_the_nodes_the_releases_are_listed_and_one_is_chosen(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = Site(monkeypatch)
+    for module in (deploy, releases):
+        monkeypatch.setattr(module, "Deployer", partial(Deployer, connect=site.connect))
+        monkeypatch.setattr(module, "load_cluster_dir", lambda _: site.cluster_dir)
+    assert "no release yet" in flightmode(capsys, "releases").out
+    for release in ("a1-x", "b1-x", "b2-x", "c1-x"):
+        asyncio.run(site.deploy(release))
+    site.nodes_answer = False
+    listed = flightmode(capsys, "releases", "--json").json["releases"]
+    assert [(each["release"], each["state"], each["by"]) for each in listed[:2]] == [
+        ("c1-x", "current", None),
+        ("b2-x", "kept", None),
+    ]
+    assert flightmode(capsys, "releases").out.splitlines()[1].split()[:3] == ["c1-x", "current", "deploy"]
+    for typed, refusal in (("b", "several releases"), ("d", "keep no release"), ("", "keep no release")):
+        assert refusal in flightmode(capsys, "rollback", typed, "--during-flight").err
+    assert site.releases == ["c1-x", "c1-x"]
+    for _ in range(2):
+        assert flightmode(capsys, "rollback", "b1", "--during-flight").status == 0
+        assert (site.releases, site.history) == (["b1-x", "b1-x"], ["a1-x", "b1-x"])
+
+
+def test_restart_takes_the_application_or_a_worker_or_a_node(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "flightmode.toml"
+    path.write_text(f'{WITH_ENTRY}[app.workers]\nmail = "send"\n')
+    monkeypatch.setattr(commands.OwnerOrders, "restart", AsyncMock(return_value=("ams", "fra")))
+    for words, processes in ((["--app"], ["web", "worker-mail"]), (["--worker", "mail"], ["worker-mail"])):
+        assert flightmode(capsys, "restart", *words, "-c", path, "--json").json["processes"] == processes
+    for words, refusal in (([], "one thing"), (["ams", "--app"], "one thing"), (["--worker", "x"], "from: mail")):
+        ran = flightmode(capsys, "restart", *words, "-c", path)
+        assert (ran.status, refusal in ran.err) == (64, True)
+
+
 def test_ci_needs_no_directory_and_gets_no_ssh(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -104,8 +143,8 @@ def test_ci_needs_no_directory_and_gets_no_ssh(
     async def deploy_commit(_: CiOrders, packed: PackedRelease, *, despite_findings: bool) -> DeployResult:
         return DeployResult(("ams",), packed.release, restarted=("ams",))
 
-    async def rollback(_: CiOrders) -> DeployResult:
-        return DeployResult(("ams",), "a", "b")
+    async def rollback(_: CiOrders, chosen: str | None) -> DeployResult:
+        return DeployResult(("ams",), chosen or "a", "b")
 
     monkeypatch.setenv(SECRET_VARIABLE, render_ci_secret(CiAccess("main", "github", {}, "", "")))
     monkeypatch.setattr(CiOrders, "fetch_packing_settings", fetch_settings)
@@ -117,13 +156,14 @@ def test_ci_needs_no_directory_and_gets_no_ssh(
     assert deployed.out.startswith("built-by-the-cluster runs on ams")
     assert "Before you fly" not in deployed.out
     assert flightmode(capsys, "rollback", "--json").json["release"] == "a"
+    assert flightmode(capsys, "rollback", "0f", "--json").json["release"] == "0f"
     for words in (("--staging",), ("--", "true", "{host}")):
         refused = flightmode(capsys, "deploy", *words)
         assert refused.status == 64
         assert "needs SSH" in refused.err
 
 
-@pytest.mark.parametrize("verb", ["deploy", "rollback", "status"])
+@pytest.mark.parametrize("verb", ["deploy", "rollback", "releases", "status"])
 def test_a_named_cluster_overrules_the_secret(
     verb: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

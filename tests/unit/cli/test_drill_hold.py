@@ -23,7 +23,7 @@ SEEN_BY_THE_GUARD |= {"drain", "undrain", "maintenance", "backup", "first-aid", 
 LEAVE_THE_CLUSTER_ALONE = {"ack", "drill", "demo", "init", "regain", "adoptable", "check", "people", "ci"}
 LEAVE_THE_CLUSTER_ALONE |= {"status-page", "monitoring", "staging", "run", "psql", "agent", "fence", "steward", "proxy"}
 LEAVE_THE_CLUSTER_ALONE |= {"status", "dashboard", "preflight", "alerts", "entry", "jobs", "incident", "uptime", "why"}
-LEAVE_THE_CLUSTER_ALONE |= {"explain", "logs", "changes", "check-journal", "replay", "url", "queries"}
+LEAVE_THE_CLUSTER_ALONE |= {"explain", "logs", "changes", "check-journal", "replay", "url", "queries", "releases"}
 
 
 @dataclass
@@ -68,6 +68,11 @@ def test_a_command_holds_while_it_works_and_ends_its_hold_after_a_failure(
     ran = flightmode(capsys, "config", "apply", "--config", toml)
     assert "held: [('config apply', False)]" in ran.err
     assert nodes.holds[1:] == [("config apply", True)]
+
+
+def test_a_list_of_the_variables_holds_no_drill(nodes: Nodes, toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    flightmode(capsys, "env", "list", "--config", toml)
+    assert not nodes.holds
 
 
 def test_a_hold_is_renewed_and_only_an_urgent_command_runs_beside_a_fault(

@@ -63,5 +63,6 @@ Reading order
   lagging_machines.py  the catch-up
   restart.py           a restart of the current release
   provision/           applies changed settings and secrets, with such a restart
+  variables/           `flightmode env`, which does only that for single variables
   staging/, run/, ci/  `deploy --staging`, `flightmode run` and the secret for CI
 """

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
-from flightmode.errors import DeployUnfinished, RequestWrong
+from flightmode.errors import DeployUnfinished, HostUnreachable, RequestWrong
+from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.model.app.releases import DeployResult
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress_events import Caution, Report
@@ -62,14 +63,25 @@ class Deployer:
                 pauses=self.pauses,
             )
 
-    async def rollback(self, to: str = "") -> DeployResult:
+    async def rollback(self, to: str = "", *, is_chosen: bool = False) -> DeployResult:
         """Go back one release, or to the last complete one if a deploy was interrupted.
 
-        It needs only the application's machines.  `to` is the release of an order whose outcome is unknown.
+        It needs only the application's machines.  `to` is the release of an order whose outcome is unknown, or the
+        one that the user has chosen.
         """
         self.refuse_without_app()
         async with self._lock_machines(needs_nodes=False) as change:
-            return await change.roll_back(change.choose_rollback_release(to))
+            return await change.roll_back(change.choose_rollback_release(to, is_chosen=is_chosen))
+
+    async def read_record(self) -> DeployRecord:
+        """Return the record of the deploys from the machines that answer.  Raises HostUnreachable if none does."""
+        names = candidate_app_machines(self.cluster_dir.config)
+        async with connect_machines(self.cluster_dir, self.connect, self.report, optional=names) as machines:
+            if not machines.links:
+                raise HostUnreachable(f"SSH reaches none of the application's machines: {', '.join(names)}")
+            await machines.read_state()
+            machines.refuse_disputed_record()
+            return machines.record
 
     async def deploy_by_command(self, words: Sequence[str]) -> DeployResult:
         """Run the user's own command for each machine, while that is drained."""

@@ -19,6 +19,7 @@ from flightmode.parts.app.deploy.layer_files import name_layer_files
 from flightmode.parts.app.deploy.owner_files import warn_of_pending_settings
 from flightmode.parts.app.deploy.rollout import DeployRollout, Judge
 from flightmode.parts.app.deploy.rules import next_step
+from flightmode.parts.app.deploy.rules.kept_releases import find_kept_release
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.image.builder import ReadChunk
@@ -79,13 +80,15 @@ class ReleaseChange:
         )
         return await self._run(rollout, release, is_rollback=False, pauses=pauses)
 
-    def choose_rollback_release(self, named: str = "") -> str:
+    def choose_rollback_release(self, named: str = "", *, is_chosen: bool = False) -> str:
         """Return the release to go back to.  If an order has `named` one, it is never an earlier one.
 
-        Raises NoEarlierRelease, ChangeUnsettled.
+        That must be the previous release, unless the user has chosen it.  Raises NoEarlierRelease, ChangeUnsettled.
         """
         self.machines.refuse_disputed_record()
         record = self.machines.record
+        if is_chosen:
+            return find_kept_release(record, named)
         if named and named == record.good:
             return named
         release = next_step.find_rollback_release(record)

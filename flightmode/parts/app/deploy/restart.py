@@ -39,21 +39,27 @@ async def restart_drained(
         connect_machines(cluster_dir, connect, report, optional=others, lost=lost) as machines,
         machines.hold_lock(),
     ):
-        current = machines.seen[machine].current
-        if not current:
+        if not machines.seen[machine].current:
             await act()
             return
         machines.refuse_disputed_record()
-        await name_layer_files(machines, [machine])
-        # A machine that was left out of a deploy must stay drained until it has caught up.
-        is_behind = current != machines.record.good and machine in machines.record.drained
-        # A new machine without a release can't take the customers over.
-        is_alone = not any(other.current for other in machines.present if other.name != machine)
         async with open_traffic(cluster_dir, machines) as traffic:
-            await traffic.drain_machine(machine, is_up=True, at_any_cost=is_alone)
-            await act()
             units = list_app_units(cluster_dir.config) if units is None else units
-            await check_and_undrain(machines, traffic, machine, units, undrain=not is_behind)
+            await restart_locked_machine(machines, traffic, machine, act, units)
+
+
+async def restart_locked_machine(
+    machines: DeployMachines, traffic: DeployTraffic, machine: str, act: Act, units: Sequence[str]
+) -> None:
+    """Like `restart_drained`, for a machine that is locked and has a release."""
+    await name_layer_files(machines, [machine])
+    # A machine that was left out of a deploy must stay drained until it has caught up.
+    is_behind = machines.seen[machine].current != machines.record.good and machine in machines.record.drained
+    # A new machine without a release can't take the customers over.
+    is_alone = not any(other.current for other in machines.present if other.name != machine)
+    await traffic.drain_machine(machine, is_up=True, at_any_cost=is_alone)
+    await act()
+    await check_and_undrain(machines, traffic, machine, units, undrain=not is_behind)
 
 
 async def restart_everywhere(machines: DeployMachines, traffic: DeployTraffic, unit: str) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from flightmode.config.proxy import Proxy
 from flightmode.config.schema import NodeSettings
 from flightmode.config.section import Section
 from flightmode.errors import ProjectUnclear, ProjectUnfit, RequestWrong
+from flightmode.model.app.app_paths import SECRETS_FILE
 from flightmode.model.app.image_release import IMAGE_COMMAND
 from flightmode.model.text.pasted_values import clean_domain
 from flightmode.operations.init import ExtraSettings
@@ -36,7 +37,6 @@ from flightmode.parts.app.project.rules.committed_files import ProjectFiles
 from flightmode.pki.authority import CertificateAuthority
 from flightmode.pki.private_files import make_private_directory, write_private
 
-SECRETS_FILE: Final = "secrets/app.env"
 _PROXY_TLS: Final = {"tls_cert": "secrets/proxy.crt", "tls_key": "secrets/proxy.key"}
 _CACHE_MB: Final = 128
 """Fits the smallest database node."""

@@ -39,7 +39,7 @@ After a crash
     is given up if no other machine has begun to switch, because the lost one may still be migrating.
 
 Reading order
-  commands.py        `deploy` and `rollback`, for the owner and for CI
+  commands.py        `deploy`, `rollback`, `releases` and `restart --app`, for the owner and for CI
   client.py          submits an order and watches it.  upload.py sends the archive
   conductor_duty.py  the duty `releases`
   conductor.py       carries out each kind of order.  `daemon/release_conductor.py` is its process

@@ -265,12 +265,15 @@ def _may_have_arrived(failure: FlightmodeError) -> bool:
 def is_same_order(open_request: OrderRequest, request: OrderRequest) -> bool:
     """Whether the open order does what is asked for.
 
-    Any open rollback does, whatever its release.  Just before it ends, a new request would name the next older one.
+    Any open rollback does, unless the user has chosen another release.  Just before it ends, a new request would name
+    the next older one.
     """
     if open_request.kind is not request.kind:
         return False
     if request.kind is OrderKind.ROLLBACK:
-        return True
+        return not request.is_chosen or open_request.release == request.release
+    if request.kind is OrderKind.RESTART:
+        return open_request.process == request.process
     # The name alone proves nothing, and the conductor may have added a suffix to it.
     return open_request.digest == request.digest and open_request.release.startswith(request.release)
 

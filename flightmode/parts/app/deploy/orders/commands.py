@@ -1,4 +1,4 @@
-"""`flightmode deploy` and `flightmode rollback`: they give the cluster an order, or else fall back to SSH.
+"""`flightmode deploy`, `rollback`, `releases` and `restart --app`: they ask the cluster, or else fall back to SSH.
 
 A repeated rollback must not go back a second release.  So a rollback names its release whenever the
 record knows it, and a rollback to the release that is already the good one does nothing.  The owner's
@@ -15,6 +15,7 @@ from typing import Final
 
 from pydantic import ValidationError
 
+from flightmode.changes_made import note_change
 from flightmode.config.app import Application
 from flightmode.config.derived.derived_values import list_database_nodes
 from flightmode.errors import (
@@ -41,10 +42,17 @@ from flightmode.model.app.releases import (
 from flightmode.operations.clients.submit_and_await_request import operator_client
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.ci.secret import SECRET_VARIABLE, CiAccess
-from flightmode.parts.app.deploy.orders.client import OrderClient, describe_order, find_outcome, require_result
+from flightmode.parts.app.deploy.orders.client import (
+    OrderClient,
+    describe_order,
+    find_outcome,
+    is_same_order,
+    require_result,
+)
 from flightmode.parts.app.deploy.orders.upload import TRANSIENT_ERRORS
 from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.deploy.owner_files import read_owner_files
+from flightmode.parts.app.deploy.rules.kept_releases import find_kept_release
 from flightmode.parts.app.deploy.rules.next_step import find_rollback_release
 from flightmode.parts.app.deploy.rules.orders import Orderer, aim_rollback, gives_way
 from flightmode.parts.app.machines.trusted_digests import DIGESTS, DigestFile, compute_digest
@@ -107,8 +115,8 @@ class OwnerOrders:
         self._forget_rollback()
         return result
 
-    async def rollback(self) -> DeployResult:
-        """Go back one release, by an order, or over SSH if the cluster can't carry one out."""
+    async def rollback(self, chosen: str | None = None) -> DeployResult:
+        """Go back one release or to the chosen one, by an order, or over SSH if the cluster can't carry one out."""
         self.deployer.refuse_without_app()
         unseen = self._read_unseen_rollback()
         async with AsyncExitStack() as stack:
@@ -119,8 +127,10 @@ class OwnerOrders:
                 cause = failure.message
             else:
                 if not lacking:
-                    return await self._order_rollback(client, unseen)
+                    return await self._order_rollback(client, unseen, chosen)
                 cause = _describe_nodes_without_orders(lacking)
+        if chosen is not None:
+            return await self._roll_back_by_ssh(chosen, cause, is_chosen=True)
         if unseen.order_id and not unseen.release:
             self._forget_rollback()
             raise DeployOutcomeUnknown(
@@ -129,6 +139,40 @@ class OwnerOrders:
                 changed_nothing=True,
             )
         return await self._roll_back_by_ssh(unseen.release, cause)
+
+    async def restart(self, processes: Sequence[str]) -> tuple[str, ...]:
+        """Restart these processes with one order each, and return the machines."""
+        restarted = dict[str, None]()
+        async with AsyncExitStack() as stack:
+            client = await self._open_client(stack)
+            if lacking := await client.find_nodes_without_orders():
+                text = f"{_describe_nodes_without_orders(lacking)}.\nUpgrade or provision the cluster."
+                raise RequestRefused(text, hint="flightmode upgrade", changed_nothing=True)
+            for process in processes:
+                request = OrderRequest(secrets.token_hex(8), OrderKind.RESTART, process=process)
+                machines = require_result(await client.carry_out(request)).restarted
+                restarted |= dict.fromkeys(machines)
+                for machine in machines:
+                    note_change(f"restart {process}", machine)
+        return tuple(restarted)
+
+    async def fetch_record(self) -> ReleasesRecord:
+        """Return the cluster's record.  If the cluster can't tell its releases, the machines do."""
+        self.deployer.refuse_without_app()
+        record = ReleasesRecord()
+        async with AsyncExitStack() as stack:
+            try:
+                client = await self._open_client(stack)
+                lacking = await client.find_nodes_without_orders()
+            except FlightmodeError as failure:
+                cause = failure.message
+            else:
+                record = client.record
+                cause = _describe_nodes_without_orders(lacking) if lacking else "the nodes know no release"
+        if record.deploys is not None:
+            return record
+        self.deployer.report(f"Using SSH: {cause}")
+        return replace(record, deploys=await self.deployer.read_record())
 
     async def fetch_architecture(self) -> str:
         """Return a node's `uname -m`."""
@@ -172,14 +216,16 @@ class OwnerOrders:
         )
         return require_result(await self._carry_out(client, request, packed))
 
-    async def _order_rollback(self, client: OrderClient, unseen: UnseenRollback) -> DeployResult:
+    async def _order_rollback(self, client: OrderClient, unseen: UnseenRollback, chosen: str | None) -> DeployResult:
         """Remember the rollback on this computer, order it, and use SSH if the cluster stops answering."""
         release = _find_previous_release(client.record)
-        if reached := _find_reached_release(unseen, client.record):
+        if chosen is not None:
+            release = _complete_release_name(client.record, chosen)
+        elif reached := _find_reached_release(unseen, client.record):
             release = reached
             text = f"The cluster has gone back to {release} since your last `rollback`, so this goes no further."
             self.deployer.report(Caution(f"{text} To go back one more release, repeat the command."))
-        request = self._build_request(OrderKind.ROLLBACK, release)
+        request = replace(self._build_request(OrderKind.ROLLBACK, release), is_chosen=chosen is not None)
         open_order = client.record.order
         watched_request = request
         if open_order is not None and gives_way(open_order, request, Orderer.OWNER):
@@ -187,7 +233,7 @@ class OwnerOrders:
             watched_request = request
             release = request.release
             self._warn_of_giving_up(open_order)
-        elif open_order is not None and open_order.request.kind is OrderKind.ROLLBACK:
+        elif open_order is not None and is_same_order(open_order.request, request):
             watched_request = open_order.request
         self._remember_rollback(UnseenRollback(watched_request.id, watched_request.release))
         try:
@@ -200,7 +246,7 @@ class OwnerOrders:
             may_go_too_far = not release and (client.may_be_ordered or request.gives_up)
             if not is_unanswered or client.is_conducted or may_go_too_far:
                 raise
-            return await self._roll_back_by_ssh(release, failure.message)
+            return await self._roll_back_by_ssh(release, failure.message, is_chosen=request.is_chosen)
         return await self._finish_rollback(outcome, client.record)
 
     async def _finish_rollback(self, outcome: OrderOutcome, record: ReleasesRecord) -> DeployResult:
@@ -220,7 +266,8 @@ class OwnerOrders:
             self._forget_rollback()
         elif not _is_settled_at(record, request.release):
             # A machine's runner does not answer, and nothing was changed.
-            return await self._roll_back_by_ssh(request.release, error.message.partition("\n")[0])
+            cause = error.message.partition("\n")[0]
+            return await self._roll_back_by_ssh(request.release, cause, is_chosen=request.is_chosen)
         elif request.without:
             # A rollback with --without ends with this error even if it has worked.
             self._forget_rollback()
@@ -236,10 +283,10 @@ class OwnerOrders:
             text += f" `systemctl stop {instance.build_unit} {instance.migrate_unit}`"
         self.deployer.report(Caution(text))
 
-    async def _roll_back_by_ssh(self, release: str, cause: str) -> DeployResult:
+    async def _roll_back_by_ssh(self, release: str, cause: str, *, is_chosen: bool = False) -> DeployResult:
         self.deployer.report(f"Using SSH: {cause}")
         try:
-            result = await self.deployer.rollback(to=release)
+            result = await self.deployer.rollback(to=release, is_chosen=is_chosen)
         except NoEarlierRelease:
             # Others have deployed since, so the name must not stop the next rollback too.
             self._forget_rollback()
@@ -330,12 +377,24 @@ class CiOrders:
             client = await self._open_client(stack)
             return require_result(await client.carry_out(request, packed))
 
-    async def rollback(self) -> DeployResult:
-        """Go back one release, but never twice in a row, because a CI job that is run again has no memory."""
+    async def rollback(self, chosen: str | None = None) -> DeployResult:
+        """Go back to the chosen release, or else by one.
+
+        It never goes back by one twice in a row, because a CI job that is run again has no memory.
+        """
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)
-            request = self._build_request(OrderKind.ROLLBACK, self._choose_rollback_release(client.record))
+            record = client.record
+            release = (
+                self._choose_rollback_release(record) if chosen is None else _complete_release_name(record, chosen)
+            )
+            request = replace(self._build_request(OrderKind.ROLLBACK, release), is_chosen=chosen is not None)
             return require_result(await client.carry_out(request))
+
+    async def fetch_record(self) -> ReleasesRecord:
+        """Return the cluster's record."""
+        async with AsyncExitStack() as stack:
+            return (await self._open_client(stack)).record
 
     def _choose_rollback_release(self, record: ReleasesRecord) -> str:
         """Return the release for the order to name.  Raises NoEarlierRelease."""
@@ -345,7 +404,7 @@ class CiOrders:
             return _find_previous_release(record)
         rollback_kinds = (OrderKind.ROLLBACK, OrderKind.TRIAL)
         results = [outcome.result for outcome in record.outcomes if outcome.order.request.kind in rollback_kinds]
-        advice = "You can deploy any commit with --commit."
+        advice = "You can name a release of `flightmode releases`, or deploy any commit with --commit."
         if all(result is None or result.release != deploys.good for result in results):
             text = f"CI goes back only from the release of the cluster's last deploy, and that is not {deploys.good}."
             raise NoEarlierRelease(f"{text}\n{advice}", changed_nothing=True)
@@ -382,6 +441,11 @@ def _find_previous_release(record: ReleasesRecord) -> str:
         return "" if record.deploys is None else find_rollback_release(record.deploys)
     except NoEarlierRelease:
         return ""
+
+
+def _complete_release_name(record: ReleasesRecord, typed: str) -> str:
+    """A mistyped name must not interrupt an open deploy.  Without a record, the conductor asks the machines."""
+    return typed if record.deploys is None else find_kept_release(record.deploys, typed)
 
 
 def _find_reached_release(unseen: UnseenRollback, record: ReleasesRecord) -> str:

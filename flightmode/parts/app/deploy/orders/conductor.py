@@ -260,7 +260,8 @@ class Conductor:
     async def _roll_back(self, change: ReleaseChange) -> DeployResult:
         request = self._request
         wanted = change.machines.record.good
-        release = change.choose_rollback_release(request.release or (wanted if request.gives_up else ""))
+        named = request.release or (wanted if request.gives_up else "")
+        release = change.choose_rollback_release(named, is_chosen=request.is_chosen)
         # Store the name, so that a later conductor doesn't go back a second release.
         await self.session.name_release(release)
         return await change.roll_back(release)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from os.path import basename
+from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
@@ -41,6 +42,9 @@ from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.remote.port import RemoteCommandResult
 from flightmode.shell_template import sh
 
+UNFINISHED: Final = "unfinished"
+"""Is among the names of `read_app_files` after an interrupted change."""
+
 
 @dataclass(frozen=True, slots=True)
 class _AppSettings:
@@ -57,7 +61,7 @@ class _ReadSettings(steps.MachineStep):
 
     def render(self, config: Config, token: str) -> str:
         return f"""set -e
-if [ -d {BEFORE} ]; then set -- {BEFORE}/*; else cd {UNITS}; set -- {ENVIRONMENT} $({INSTALLED}); fi
+if [ -d {BEFORE} ]; then echo {UNFINISHED}; set -- {BEFORE}/*; else cd {UNITS}; set -- {ENVIRONMENT} $({INSTALLED}); fi
 for file; do content=$(base64 -w 0 "$file"); echo "${{file##*/}} $content"; done"""
 
 
@@ -128,10 +132,23 @@ async def _check_new_bucket(cluster_dir: ClusterDir, report: Report) -> None:
 
 async def _read_settings(machines: DeployMachines, name: str) -> _AppSettings | None:
     """Return the installed settings.  None if a file is missing: installing it again needs no check."""
+    files = await read_app_files(machines, name)
+    return _parse_settings(files) if {basename(ENVIRONMENT), WEB_UNIT} <= files.keys() else None
+
+
+async def read_app_files(machines: DeployMachines, name: str) -> dict[str, bytes]:
+    """Return the environment and the units by name, as they were before any interrupted change."""
     result = await machines.run_step(name, _ReadSettings())
     lines = (line.partition(" ") for line in result.out.splitlines())
-    files = {file: base64.b64decode(content) for file, _, content in lines} if result.status == 0 else {}
-    return _parse_settings(files) if {basename(ENVIRONMENT), WEB_UNIT} <= files.keys() else None
+    return {file: base64.b64decode(content) for file, _, content in lines} if result.status == 0 else {}
+
+
+async def find_environment_faults(
+    machines: DeployMachines, name: str, files: Mapping[str, bytes], environment: bytes
+) -> list[ReleaseFinding]:
+    """Return the findings that stop a new environment, on a locked machine with these `read_app_files`."""
+    old = _parse_settings(files)
+    return await _find_new_faults(machines, name, old, replace(old, environment=environment))
 
 
 def _parse_settings(files: Mapping[str, bytes]) -> _AppSettings:

@@ -94,6 +94,8 @@ def require_permission(request: OrderRequest, orderer: Orderer) -> None:
         raise NotAllowed(f"{orderer.value} may not send settings with an order")
     if orderer is Orderer.DEPUTY and request.without:
         raise NotAllowed("a deputy may not leave a machine out")
+    if orderer is Orderer.DEPUTY and request.is_chosen:
+        raise NotAllowed("a deputy may not choose a release")
 
 
 def validate_order(order: ReleaseOrder, targets: OrderTargets) -> None:
@@ -113,7 +115,7 @@ def validate_order(order: ReleaseOrder, targets: OrderTargets) -> None:
         _require_known("process", (request.process,), (WEB_SERVER, *(f"worker-{name}" for name in targets.workers)))
     else:
         _require_empty(request.kind, process=request.process)
-    if request.release or request.kind is OrderKind.DEPLOY:
+    if request.release or request.is_chosen or request.kind is OrderKind.DEPLOY:
         _require_match("release", request.release, RELEASE_NAME, "up to 64 lower-case letters, digits and hyphens")
     _require_known("without", request.without, targets.machines)
     if set(request.without) == set(targets.machines):
@@ -212,12 +214,16 @@ def aim_rollback(record: ReleasesRecord, request: OrderRequest) -> OrderRequest:
     """Choose the release of a rollback that interrupts an open order, so that it doesn't go back too far.
 
     It keeps the target of a rollback or a trial.  For a deploy or a restart, it chooses the release from before that.
+    A release that the user has chosen stays.
     """
     running = record.order
     if request.kind is not OrderKind.ROLLBACK or running is None or running.request.kind is OrderKind.CATCH_UP:
         return request
+    if request.is_chosen:
+        return request
     if running.request.kind in _ROLLBACK_KINDS:
-        return replace(request, release=running.request.release, gives_up=running.request.gives_up)
+        earlier = running.request
+        return replace(request, release=earlier.release, gives_up=earlier.gives_up, is_chosen=earlier.is_chosen)
     wanted = "" if record.deploys is None else record.deploys.good
     return replace(request, release=running.previous if running.has_begun else wanted, gives_up=True)
 
@@ -288,17 +294,24 @@ def end_order(record: ReleasesRecord, outcome: OrderOutcome) -> ReleasesRecord:
         return record
     if request.kind in (OrderKind.DEPLOY, OrderKind.ROLLBACK) and outcome.result is not None:
         record = replace(record, return_watch=None)
-    outcomes = _trim_outcomes((*record.outcomes, replace(outcome, order=_drop_settings(outcome.order))))
+    outcomes = (*record.outcomes, replace(outcome, order=_drop_settings(outcome.order)))
+    outcomes = _trim_outcomes(outcomes, () if record.deploys is None else record.deploys.history)
     return replace(record, order=None, outcomes=outcomes, deployed=_find_deployed_release(record, request))
 
 
-def _trim_outcomes(outcomes: tuple[OrderOutcome, ...]) -> tuple[OrderOutcome, ...]:
-    """Drop the oldest outcomes.  Keep only a few catch-ups, and always the last trial."""
+def _trim_outcomes(outcomes: tuple[OrderOutcome, ...], history: Collection[str]) -> tuple[OrderOutcome, ...]:
+    """Drop the oldest outcomes.  Keep only a few catch-ups, but the last trial and each kept release's deploy."""
     catch_ups = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.CATCH_UP]
     trials = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.TRIAL]
     kept = [outcome for outcome in outcomes if outcome not in catch_ups[:-_KEPT_CATCH_UPS]]
+    deploys = {
+        outcome.order.request.release: outcome
+        for outcome in outcomes
+        if outcome.order.request.kind is OrderKind.DEPLOY and outcome.result is not None
+    }
+    lasting = [*trials[-1:], *(outcome for release, outcome in deploys.items() if release in history)]
     while len(kept) > KEPT_OUTCOMES:
-        kept.remove(next(outcome for outcome in kept if outcome not in trials[-1:]))
+        kept.remove(next(outcome for outcome in kept if outcome not in lasting))
     return tuple(kept)
 
 

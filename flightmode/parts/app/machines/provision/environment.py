@@ -2,7 +2,7 @@
 
 import io
 import re
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -25,18 +25,23 @@ from flightmode.pki.private_files import check_private
 from flightmode.provision.credentials.app_login_passwords import build_database_url
 from flightmode.shell_template import sh
 
-_ALWAYS_OURS: Final = ("PORT", "DATABASE_URL")
 _LONGEST_BYTES: Final = 128 * 1024 - 1
 """Linux starts no program with a longer NAME=value (execve(2), MAX_ARG_STRLEN)."""
 
 
-def build_app_environment(config: Config, home: Path) -> dict[str, str]:
+def build_app_environment(config: Config, home: Path, secrets_text: str | None = None) -> dict[str, str]:
     """Return the variables for all of the user's code.  `home` holds flightmode.toml.
 
-    Raises AppSecretsWrong, FileMissing, FileUnsafe.
+    `secrets_text` stands in for the secrets file.  Raises AppSecretsWrong, FileMissing, FileUnsafe.
     """
     ours = _build_flightmode_variables(config, home) | build_upload_variables(config, home)
-    return {**_build_defaults(config, home), **read_app_secrets(config, home, reserved=ours), **ours}
+    return {**_build_defaults(config, home), **read_app_secrets(config, home, text=secrets_text), **ours}
+
+
+def list_reserved_variables(config: Config) -> tuple[str, ...]:
+    """Return the variables that Flightmode sets, and that no secret may replace."""
+    of_cache = () if config.cache.memory_mb is None else ("CACHE_URL",)
+    return ("PORT", "DATABASE_URL", *of_cache, *list_upload_variables(config))
 
 
 def _build_defaults(config: Config, home: Path) -> dict[str, str]:
@@ -54,25 +59,24 @@ def _build_flightmode_variables(config: Config, home: Path) -> dict[str, str]:
     return ours | fill_placeholders(config.app.environment, _build_defaults(config, home) | ours)
 
 
-def read_app_secrets(config: Config, home: Path, *, reserved: Collection[str] = _ALWAYS_OURS) -> dict[str, str]:
+def read_app_secrets(config: Config, home: Path, *, text: str | None = None) -> dict[str, str]:
     """Read `app.secrets_file` as python-dotenv does, where `${NAME}` is a variable of an earlier line.
 
     An error names the line and never quotes it, because any part of it may be a secret.
+    `text` stands in for the file's content.
     """
     if config.app.secrets_file is None:
         return {}
     path = home / config.app.secrets_file
     secrets = dict[str, str]()
-    if reserved is _ALWAYS_OURS and config.cache.memory_mb is not None:
-        reserved = (*_ALWAYS_OURS, "CACHE_URL")
-    reserved = (*reserved, *list_upload_variables(config))
+    reserved = list_reserved_variables(config)
     set_elsewhere = {*reserved, *config.app.environment, *(() if config.cache.memory_mb is None else ("QUEUE_URL",))}
-    for written in parse_stream(io.StringIO(_read_secrets_file(path))):
+    for written in parse_stream(io.StringIO(_read_secrets_file(path) if text is None else text)):
         line = f"line {_binding_line_number(written)}"
         binding = written._replace(value=written.value and expand_references(written.value, secrets))
         if binding.key in config.app.environment:
-            text = f"sets {binding.key}, and so does [app.environment]: remove one of them"
-            raise _build_secrets_error(path, f"{line} {text}")
+            problem = f"sets {binding.key}, and so does [app.environment]: remove one of them"
+            raise _build_secrets_error(path, f"{line} {problem}")
         if problem := _find_binding_problem(binding, reserved):
             raise _build_secrets_error(path, f"{line} {problem}")
         if problem := find_reference_problem(written.value or "", secrets, set_elsewhere):

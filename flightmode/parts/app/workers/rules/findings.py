@@ -8,7 +8,6 @@ from flightmode.health import worker_finding_codes as codes
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import SILENT_S, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.app import app_paths
 from flightmode.model.app.app_report import AppReport, LocalFiles, StallState, WorkerReport, WorkerState
 from flightmode.model.app.releases import OrderKind, ReleasesRecord
 from flightmode.model.text.plural import format_count
@@ -88,7 +87,7 @@ def _check_worker_state(machine: str, worker: WorkerReport) -> Iterator[Finding]
     elif worker.state == WorkerState.STOPPED:
         # The name comes from the machine, and a person may paste this command.
         is_plain = name.isascii() and name.replace("-", "").isalnum()
-        remedy = f"systemctl restart {app_paths.worker_unit(name)}" if is_plain else None
+        remedy = f"flightmode restart --worker={name}" if is_plain else None
         yield codes.WorkerStopped.build_finding(f"{subject} is stopped", machine, remedy)
     elif worker.state not in tuple(WorkerState):
         yield codes.WorkersUnseen.build_finding(f"{subject} is {escape_unprintable(worker.state)}", machine)
