@@ -87,6 +87,13 @@ class WritesStopped(AlertOnly):
     hint = "flightmode explain FM996"
 
 
+class IndexInvalid(AlertOnly):
+    """An index is invalid, and nobody is building it. No query uses it, and a unique one may allow duplicates."""
+
+    code = "FM998"
+    hint = "flightmode explain FM998"
+
+
 class UpdatesOverdue(AlertOnly):
     """A machine has waited 45 days for security updates, a restart or a reboot."""
 

@@ -48,6 +48,7 @@ CODES: Final = {
     LimitKind.EXPIRY: codes.ExpiresSoon.code,
     LimitKind.VACUUM_OFF: codes.VacuumOff.code,
     LimitKind.VACUUM_HELD: codes.VacuumHeldBack.code,
+    LimitKind.INVALID_INDEX: codes.IndexInvalid.code,
 }
 UNKNOWN: Final = codes.LimitsUnknown.code
 _SHARES: Final = {
@@ -93,7 +94,7 @@ def find_shortages(report: LimitsReport, wall_s: float, landing_wall_s: float = 
             found.append(replace(_build_expiry_shortage(each, wall_s), can_wait=each.ends_wall_s > needed_s))
         elif each.ends_wall_s <= needed_s:
             found.append(replace(_build_expiry_shortage(each, wall_s), level=Level.DOUBT))
-    for hazard in report.found.hazards:
+    for hazard in (*report.found.hazards, *report.found.invalid_indexes):
         if report.wall_s - hazard.since_wall_s >= hazard.after_s:
             one = build_shortage(CODES[hazard.kind], report.node, hazard.text, hazard.urgent)
             # One without a delay may have been dormant since then.

@@ -67,15 +67,12 @@ def merge_with_history(
     """
     known = {(each.kind, each.key): each for each in before.gauges}
     gauges = [_copy_gauge_history(each, known.get((each.kind, each.key))) for each in now.gauges]
-    since = {(each.kind, each.key): each.since_wall_s for each in before.hazards}
-    hazards = [
-        replace(each, since_wall_s=min(wall_s, since.get((each.kind, each.key), wall_s))) for each in now.hazards
-    ]
     return LimitMeasurements(
         tuple(_append_history_sample(each, int(wall_s)) for each in _select_scarcest_gauges(gauges, speeds or {})),
         tuple(sorted(now.deadlines, key=lambda each: (not each.urgent, each.ends_wall_s))[:_KEPT]),
-        tuple(_select_oldest_hazards(hazards)),
+        _merge_hazards(before.hazards, now.hazards, wall_s),
         tuple(sorted(now.gaps, key=lambda each: each.is_expected)[:_KEPT]),
+        _merge_hazards(before.invalid_indexes, now.invalid_indexes, wall_s),
     )
 
 
@@ -86,6 +83,7 @@ def filter_by_databases(found: LimitMeasurements, oids: Collection[int]) -> Limi
         tuple(each for each in found.deadlines if each.database in oids),
         tuple(each for each in found.hazards if each.database in oids),
         tuple(each for each in found.gaps if each.database in oids),
+        tuple(each for each in found.invalid_indexes if each.database in oids),
     )
 
 
@@ -105,6 +103,12 @@ def _select_scarcest_gauges(gauges: Sequence[LimitGauge], speeds: Mapping[str, f
         mine = sorted((each for each in gauges if each.kind is kind), key=lambda each: -each.used_fraction)
         yield from mine[:_KEPT]
         yield from sorted(mine[_KEPT:], key=lasts_s)[:_KEPT]
+
+
+def _merge_hazards(before: Sequence[LimitHazard], now: Sequence[LimitHazard], wall_s: float) -> tuple[LimitHazard, ...]:
+    since = {(each.kind, each.key): each.since_wall_s for each in before}
+    dated = [replace(each, since_wall_s=min(wall_s, since.get((each.kind, each.key), wall_s))) for each in now]
+    return tuple(_select_oldest_hazards(dated))
 
 
 def _select_oldest_hazards(hazards: Sequence[LimitHazard]) -> Iterable[LimitHazard]:

@@ -30,6 +30,7 @@ class LimitKind(StrEnum):
     EXPIRY = "expiry"
     VACUUM_OFF = "vacuum-off"
     VACUUM_HELD = "vacuum-held"
+    INVALID_INDEX = "invalid-index"
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +113,8 @@ class LimitMeasurements:
     deadlines: tuple[LimitDeadline, ...] = ()
     hazards: tuple[LimitHazard, ...] = ()
     gaps: tuple[UncheckedKeys, ...] = ()
+    invalid_indexes: tuple[LimitHazard, ...] = ()
+    """They are not among `hazards`, where their kind would make the report unreadable to older releases."""
 
     def __add__(self, other: LimitMeasurements) -> LimitMeasurements:
         return LimitMeasurements(
@@ -119,6 +122,7 @@ class LimitMeasurements:
             self.deadlines + other.deadlines,
             self.hazards + other.hazards,
             self.gaps + other.gaps,
+            self.invalid_indexes + other.invalid_indexes,
         )
 
 

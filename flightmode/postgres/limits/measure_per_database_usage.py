@@ -1,4 +1,4 @@
-"""Measures what runs out within one database: sequences, keys and partitions."""
+"""Measures what runs out within one database: sequences, keys and partitions.  It also finds invalid indexes."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -16,6 +16,7 @@ from flightmode.model.monitoring.resource_limits import (
 )
 from flightmode.model.text.plural import join_first_names
 from flightmode.model.text.printable import escape_unprintable
+from flightmode.postgres.limits.invalid_indexes import read_invalid_indexes
 from flightmode.postgres.limits.sequence_exhaustion import SequenceUsage, read_sequences
 from flightmode.postgres.limits.unprivileged_reader_login import LogIn, open_reader_logins
 from flightmode.postgres.settings import PostgresConfig
@@ -31,6 +32,8 @@ _LOOKS_FOR_ALL_KEYS: Final = 60
 _CLOSE_STEPS: Final = 1000
 """A row that is further ahead of its sequence was probably put there on purpose."""
 _DAY_S: Final = 86400
+_INVALID_FOR_S: Final = 100.0
+"""An index must be invalid at three looks in a row, because a migration may be about to repair it."""
 
 _VERSION: Final = """
 SELECT (SELECT sum(xmin::text::bigint) FROM pg_class WHERE relpersistence <> 't'),
@@ -121,7 +124,8 @@ class DatabaseLimits:
                 self._version = version
             gauges = self._build_sequence_gauges(await self._read_sequence_values(link, log_in))
             behind = await self._find_lagging_sequences(log_in, suspects)
-        return self._of_schema + LimitMeasurements(gauges) + behind
+            invalid = await self._find_invalid_indexes(link)
+        return self._of_schema + LimitMeasurements(gauges, invalid_indexes=invalid) + behind
 
     def _object_key(self, oid: int) -> str:
         return f"{self._oid}/{oid}"
@@ -142,6 +146,13 @@ class DatabaseLimits:
         text = f"Autovacuum is off for {join_first_names(tables, most=3)} {self._where}."
         off = (LimitHazard(LimitKind.VACUUM_OFF, self._object_key(0), text, self._oid),) if tables else ()
         return LimitMeasurements(deadlines=deadlines, hazards=off)
+
+    async def _find_invalid_indexes(self, link: Connection) -> tuple[LimitHazard, ...]:
+        """This runs at each look, because a build that fails changes nothing that `_VERSION` reads."""
+        texts = {self._object_key(each.oid): each.describe(self._where) for each in await read_invalid_indexes(link)}
+        return tuple(
+            LimitHazard(LimitKind.INVALID_INDEX, key, text, self._oid, _INVALID_FOR_S) for key, text in texts.items()
+        )
 
     def _find_unreadable_keys(self) -> Iterator[UncheckedKeys]:
         """Name the keys that no reader may query.  Other owners or grants would help for some."""

@@ -101,14 +101,14 @@ async def find_heaviest_table(
     if not tables:
         return None
     schema, table, is_partitioned, can_truncate, file_nodes = tables[0]
-    name = f"{_escape_identifier(schema)}.{_escape_identifier(table)}"
+    name = f"{escape_identifier(schema)}.{escape_identifier(table)}"
     # Without ONLY, it would also empty the tables that inherit from this one.
     statement = f"TRUNCATE {name}" if is_partitioned else f"TRUNCATE ONLY {name}"
     command = _build_psql_command(config, raw_database, statement) if can_truncate else ""
     return TableFiles(f"{name} in database {escape_unprintable(database)}", tuple(file_nodes), command)
 
 
-def _escape_identifier(quoted: str) -> str:
+def escape_identifier(quoted: str) -> str:
     """Write a result of `quote_ident` so that it survives a terminal, and the backticks around a command."""
     if quoted.isprintable() and "`" not in quoted:
         return quoted
