@@ -347,7 +347,7 @@ need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the
     local major
     case $1 in
         dashboard) need browser ;;
-        deploys) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
+        deploys | migrations) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
         entry) need wrk ;;
         hold | patroni) need peers ;;
         images) need hosts images ;;

@@ -5,7 +5,7 @@ import statistics
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 _WIDTH: Final = 50
@@ -27,7 +27,18 @@ Lines = Sequence[tuple[float, str]]
 
 def time_lines(argv: Sequence[str], environment: Mapping[str, str], stdin: str = "") -> Lines:
     """Run a command with this short input.  Raises RuntimeError with its output if it fails."""
+    status, lines = watch_command(argv, environment, lambda *_: None, stdin)
+    if status:
+        raise RuntimeError(f"{format_lines(lines)}\n{' '.join(argv)}: exit status {status}")
+    return lines
+
+
+def watch_command(
+    argv: Sequence[str], environment: Mapping[str, str], follow: Callable[[float, str], None], stdin: str = ""
+) -> tuple[int, Lines]:
+    """Run a command, and return its exit status and its lines.  `follow` gets each line as it is printed."""
     began_s = time.monotonic()
+    lines = list[tuple[float, str]]()
     with subprocess.Popen(
         ["timeout", "900", *argv],
         stdin=subprocess.PIPE,
@@ -43,13 +54,13 @@ def time_lines(argv: Sequence[str], environment: Mapping[str, str], stdin: str =
         try:
             command.stdin.write(stdin)
             command.stdin.close()
-            lines = [(time.monotonic() - began_s, line.strip()) for line in command.stdout]
+            for line in command.stdout:
+                lines.append((time.monotonic() - began_s, line.strip()))
+                follow(*lines[-1])
             command.wait()
         finally:
             command.terminate()
-    if command.returncode:
-        raise RuntimeError(f"{format_lines(lines)}\n{' '.join(argv)}: exit status {command.returncode}")
-    return [*lines, (time.monotonic() - began_s, "")]
+    return command.returncode, [*lines, (time.monotonic() - began_s, "")]
 
 
 def format_lines(lines: Lines) -> str:

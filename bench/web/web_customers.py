@@ -36,6 +36,7 @@ class Door:
     name_server: tuple[str, int]
     trust: ssl.SSLContext
     port: int = 443
+    answer_s: float = ANSWER_S
 
     def resolve(self) -> tuple[list[str], int]:
         """Return the site's addresses in order, and their TTL."""
@@ -50,7 +51,7 @@ class Door:
         with socket.create_connection((address, self.port), CONNECT_S) as plain:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             link.sock = self.trust.wrap_socket(plain, server_hostname=DOMAIN)
-        link.sock.settimeout(ANSWER_S)
+        link.sock.settimeout(self.answer_s)
         # Or http.client would reconnect through the system's resolver.
         link.auto_open = 0
         return link
