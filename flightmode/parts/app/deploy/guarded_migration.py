@@ -53,15 +53,28 @@ class DeployHold:
         self._renewal: asyncio.Task[None] | None = None
         self._deadline_s = 0.0
 
+    @property
+    def is_held(self) -> bool:
+        """Whether it has begun, and has neither ended nor reached its time limit."""
+        return self._renewal is not None and not self._renewal.done() and _now_s() < self._deadline_s
+
     async def begin(self, within_s: float = MIGRATION_HOLD_S) -> Problem | None:
         """Stop the tasks and the requests, unless they are stopped.  A hold ends `within_s` from now."""
-        is_held = self._renewal is not None and not self._renewal.done()
-        if not is_held:
+        if not self.is_held:
+            # A hold that has reached its limit may still be telling the machines so.
+            if self._renewal is not None:
+                await asyncio.wait([self._renewal])
             await self._stop_tasks()
             # The running requests may take longer than a lease.
             self._deadline_s = math.inf
             self._renewal = start_reported_task(self._keep_renewing())
-            if problem := await self._stop_requests():
+            try:
+                problem = await self._stop_requests()
+            except FlightmodeError:
+                # The hold has no deadline yet, and the caller may wait long for the lost machine.
+                await self.end()
+                raise
+            if problem:
                 await self.end()
                 return problem
         self._deadline_s = math.inf if self.is_pause else _now_s() + within_s
@@ -95,7 +108,12 @@ class DeployHold:
         drains_s = (machines.config.app.stop_s,) if self.is_pause else _DRAINS_S
         for number, drain_s in enumerate(drains_s, 1):
             step = ChangeHold("pause" if self.is_pause else "hold", drain_s)
-            results = await run_on_each(machines.present_names, partial(machines.run_step, step=step))
+            try:
+                # The other machines hold meanwhile, so a silent one can't be awaited until its link gives up.
+                async with asyncio.timeout(drain_s + LEASE_S):
+                    results = await run_on_each(machines.present_names, partial(machines.run_step, step=step))
+            except TimeoutError:
+                return Problem(f"requests can't be held, because a machine has not answered for {LEASE_S} s")
             for name, result in results.items():
                 if result.status != 0:
                     return Problem(f"requests can't be held on {name}: {failure_output(result)}")
@@ -215,7 +233,8 @@ class GuardedMigration:
         self._holds += 1
         if self._holds > MOST_TRIES:
             return REFUSAL
-        if problem := await self._hold.begin():
+        # A repeated request must not extend the hold.
+        if not self._hold.is_held and (problem := await self._hold.begin()):
             self._machines.report(Caution(problem.text))
             return REFUSAL
         return event.number

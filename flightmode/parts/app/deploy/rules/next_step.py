@@ -355,6 +355,11 @@ def _next_backward_step(
     """Return the next step after a failure: each changed machine is drained, switched back and undrained."""
     if keeps_failed_release(record, machines, progress):
         return _next_undrain_step(sorted(progress.healthy), record, progress)
+    # The release may serve where an earlier run has started it.
+    checked = progress.healthy.union(progress.problems)
+    unchecked = tuple(each.name for each in machines if each.current == record.target and each.name not in checked)
+    if unchecked and is_schema_incompatible(record, machines):
+        return DeployStep(DeployStepKind.CHECK_HEALTH, unchecked, record.target)
     waiting = _rollback_targets(record, machines)
     # An earlier run may have been killed between the link and the restart.
     good = record.good
