@@ -18,7 +18,13 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs import sources
 from flightmode.operations.nodes import uninstall_cluster
 from flightmode.operations.rollout import initial_os_updates, rolling_update
-from flightmode.parts.app.deploy.migration_steps import run_migration
+from flightmode.parts.app.deploy.migration_steps import (
+    ChangeHold,
+    GrantHold,
+    ReadMigrationEvents,
+    StopTasks,
+    run_migration,
+)
 from flightmode.parts.app.deploy.provision import settings_scripts as app_commands
 from flightmode.parts.app.deploy.provision.removal import plan_app_removal
 from flightmode.parts.app.deploy.run import scripts as one_off_scripts
@@ -96,6 +102,7 @@ def render_scripts() -> Iterator[str]:
     yield from _render_user_separation()
     yield from _render_disaster_drill()
     yield from _render_deploy(CONFIG)
+    yield from _render_hold()
     yield from _render_staging_site()
     yield from _render_run()
     yield from _render_logs_and_bundle()
@@ -219,6 +226,9 @@ def _render_deploy(config: Config) -> Iterator[str]:
             ReleaseProbeRequest("serve", [], "/archive", "salt", False, 60, runs_entrypoint=True),
         ),
         run_migration(config, RELEASE, "1"),
+        run_migration(config, RELEASE, "1", _TOKEN),
+        run_migration(config, RELEASE, "1", is_paused=True),
+        switch_release(config, RELEASE, ends_hold=True),
         switch_release(config, RELEASE),
         switch_release(config, RELEASE, is_first_start=True),
         stop_app(config),
@@ -234,6 +244,11 @@ def _render_deploy(config: Config) -> Iterator[str]:
     yield lock_scripts.renew_lock(at, _TOKEN)
     yield lock_scripts.release_lock(at, _TOKEN)
     yield lock_scripts.find_leftover_step(at)
+
+
+def _render_hold() -> Iterator[str]:
+    steps = (ReadMigrationEvents(_TOKEN, 0), GrantHold(_TOKEN, 1), StopTasks(), ChangeHold("hold", 1.0))
+    yield from (step.render(CONFIG, _TOKEN) for step in (*steps, ChangeHold("end", resumes_workers=True)))
 
 
 def _render_staging_site() -> Iterator[str]:

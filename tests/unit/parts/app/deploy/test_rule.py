@@ -10,7 +10,7 @@ import pytest
 from flightmode.model.app.deploy_record import DeployDrain, DeployRecord
 from flightmode.parts.app.deploy.rules import next_step
 from flightmode.parts.app.deploy.rules.next_step import DeployInputs, DeployProgress, DeployStep, DeployStepKind
-from flightmode.parts.app.machines.state import DeployMachineState, Problem
+from flightmode.parts.app.machines.state import DeployMachineState, Problem, ServingProblem
 
 
 @dataclass
@@ -25,6 +25,10 @@ class World:
     failed: bool = False
     ages: str = "0a"
     """The releases, oldest first.  Each has the tasks of the earlier ones, and one more."""
+    is_incompatible: bool = False
+    """Whether the migration leaves a schema that the earlier releases don't fit."""
+    kinds: list[DeployStepKind] = field(default_factory=list)
+    """Of the last run's steps."""
 
     def __post_init__(self) -> None:
         self.machines = {
@@ -41,6 +45,7 @@ class World:
             self.ages = self.ages.replace(release, "") + release
         self._save(next_step.begin_deploy(self.record, release, is_rollback=is_rollback))
         progress = DeployProgress()
+        self.kinds = []
         for _ in range(100):
             self._check_workers()
             yield
@@ -56,9 +61,21 @@ class World:
                 self._change(step.machines[0], current=step.release, has_passed=False)
                 self._check_workers()
                 yield
+            if step.kind is DeployStepKind.SWITCH_ALL:
+                yield from self._switch_all(step)
+            self.kinds.append(step.kind)
             problems = {name: Problem(text) for name in step.machines if (text := self._do(step, name))}
             progress = next_step.record_step_result(progress, step, problems)
         raise AssertionError("it never ends")
+
+    def _switch_all(self, step: DeployStep) -> Iterator[None]:
+        """The hold pauses all workers.  A kill may come when only some machines have got the step."""
+        for name in self.names:
+            self._change(name, is_paused=True)
+        for name in step.machines:
+            self._change(name, current=step.release, has_passed=False)
+            self._check_workers()
+            yield
 
     def _check_workers(self) -> None:
         """No worker that runs may lack a task that some machine can queue."""
@@ -79,6 +96,8 @@ class World:
             assert step.release not in self.releases
             self.migrations += 1
             self._change(name, migrated=self.record.attempt)
+            if self.is_incompatible:
+                self._change(name, incompatible=self.record.attempt)
         elif step.kind is DeployStepKind.DRAIN:
             assert not others or self.broken
             self._save(replace(self.record, drains=(*others, DeployDrain(name, 0))))
@@ -88,9 +107,12 @@ class World:
         elif step.kind is DeployStepKind.SWITCH:
             self._change(name, has_passed=not problem, is_paused=step.keeps_paused)
             assert len(self.paused) < len(self.names)
+        elif step.kind is DeployStepKind.SWITCH_ALL:
+            self._change(name, has_passed=not problem, is_paused=bool(problem))
         elif step.kind in (DeployStepKind.PAUSE, DeployStepKind.RESUME):
             self._change(name, is_paused=step.kind is DeployStepKind.PAUSE)
-        return problem if step.kind in (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH) else ""
+        checks = (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH, DeployStepKind.SWITCH_ALL)
+        return problem if step.kind in checks else ""
 
     def _change(self, name: str, **fields: Any) -> None:
         self.machines[name] = replace(self.machines[name], **fields)
@@ -102,10 +124,10 @@ class World:
         return self.run(next_step.find_rollback_release(self.record), is_rollback=True)
 
 
-def killed(broken: str = "", *, in_rollback: bool = False) -> Iterator[World]:
+def killed(broken: str = "", *, in_rollback: bool = False, is_incompatible: bool = False) -> Iterator[World]:
     """Yield a world for each moment at which the run can be killed."""
     for lives in count(1):
-        world = World({*broken.split()})
+        world = World({*broken.split()}, is_incompatible=is_incompatible)
         run = world.rollback() if in_rollback else world.run("b")
         if len(list(islice(run, lives))) < lives:
             assert lives > 5
@@ -185,3 +207,66 @@ def test_five_releases_are_kept_and_each_new_deploy_migrates() -> None:
 def test_machines_without_customers_come_first() -> None:
     order = next_step.sort_idle_first(["up", "user", "own", "sick"], {"sick"}, {"own"}, {"user"})
     assert order == ["sick", "own", "user", "up"]
+
+
+def test_after_an_incompatible_migration_all_machines_switch_at_once_without_a_drain() -> None:
+    world = World(is_incompatible=True)
+    list(world.run("b"))
+    assert world.kinds[-2:] == [DeployStepKind.MIGRATE, DeployStepKind.SWITCH_ALL]
+    world.is_incompatible = False
+    list(world.run("c"))
+    assert (world.releases, world.kinds.count(DeployStepKind.DRAIN)) == ("ccc", 3)
+    assert DeployStepKind.SWITCH_ALL not in world.kinds
+
+
+def test_a_killed_deploy_with_an_incompatible_schema_switches_before_anything_else() -> None:
+    for world in killed(is_incompatible=True):
+        is_failing = world.migrations == 1 and "a" in world.releases
+        list(world.run("b"))
+        assert (world.kinds[0] is DeployStepKind.SWITCH_ALL) == is_failing
+        assert (world.releases, world.migrations, world.failed, world.paused) == ("bbb", 1, False, [])
+        assert all(each.has_passed for each in world.machines.values())
+        assert (world.record.history, world.record.drains, world.record.target) == (("0", "a", "b"), (), "")
+
+
+@pytest.mark.parametrize("broken", ["b@ams", "b@ber", "b@ams b@fra"])
+def test_a_failed_release_stays_while_it_serves_somewhere_and_the_old_one_does_not_fit(broken: str) -> None:
+    for world in killed(broken, is_incompatible=True):
+        list(world.run("b"))
+        assert (world.releases, world.failed, world.record.good, world.paused) == ("bbb", True, "b", [])
+        assert all(f"b@{name}" in broken for name in world.record.drained)
+        list(world.rollback())
+        assert (world.releases, world.record.history, world.record.drains) == ("aaa", ("0", "a"), ())
+
+
+def test_a_release_that_serves_nowhere_goes_back_even_after_an_incompatible_migration() -> None:
+    for world in killed("b@ams b@fra b@ber", is_incompatible=True):
+        list(world.run("b"))
+        assert (world.releases, world.failed, world.migrations, world.paused) == ("aaa", True, 1, [])
+        assert (world.record.history, world.record.drains, world.record.target) == (("0", "a"), (), "")
+
+
+@pytest.mark.parametrize(
+    ("current", "migrated", "incompatible", "problem", "stays"),
+    [
+        ("b", "b.7", "b.7", ServingProblem("a worker keeps exiting"), True),
+        ("b", "b.7", "b.7", Problem("the web server keeps exiting"), False),
+        ("a", "b.7", "b.7", ServingProblem("a worker keeps exiting"), False),
+        ("b", "b.7", "a.3", ServingProblem("a worker keeps exiting"), False),
+        ("b", "a.3", "b.7", ServingProblem("a worker keeps exiting"), False),
+    ],
+)
+def test_only_a_release_that_serves_pages_on_its_own_incompatible_schema_is_kept(
+    current: str, migrated: str, incompatible: str, problem: Problem, stays: bool
+) -> None:
+    record = DeployRecord(history=("a",), target="b", attempt="b.7")
+    machine = DeployMachineState("ams", current, False, frozenset("ab"), migrated, incompatible=incompatible)
+    assert next_step.keeps_failed_release(record, [machine], DeployProgress(problems={"ams": problem})) == stays
+
+
+def test_a_failed_repair_returns_to_the_release_that_fits_the_schema() -> None:
+    world = World({"b@ber", "c@ams", "c@fra", "c@ber"}, is_incompatible=True)
+    list(world.run("b"))
+    world.is_incompatible = False
+    list(world.run("c"))
+    assert (world.releases, world.failed) == ("bbb", True)

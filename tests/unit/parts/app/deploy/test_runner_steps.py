@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config import parse_config
 from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
-from flightmode.parts.app.deploy.migration_steps import Migrate
+from flightmode.parts.app.deploy.migration_steps import ChangeHold, GrantHold, Migrate, ReadMigrationEvents, StopTasks
 from flightmode.parts.app.deploy.orders.runner_steps import REFUSED, encode_step, execute_step, render_request
 from flightmode.parts.app.deploy.steps import RestartUnit, Switch
 from flightmode.parts.app.machines import steps
@@ -34,6 +34,14 @@ WITH_FIELDS = [
     Build("a"),
     SurveyWheels("a", PLAN),
     Migrate("a", "a.17"),
+    Migrate("a", "a.17", "0123abcd"),
+    Migrate("a", "a.17", is_paused=True),
+    ReadMigrationEvents("0123abcd", 120),
+    GrantHold("0123abcd", -1),
+    StopTasks(),
+    ChangeHold("hold", 1.0),
+    ChangeHold("end", resumes_workers=True),
+    Switch("a", ends_hold=True),
     CollectStaticFiles(("a",), ("a", "b"), "b"),
     TransferStaticFiles("pack"),
     steps.CheckHealth(10.0, is_steady=True, units=(WEB_UNIT,)),
@@ -71,6 +79,13 @@ def test_an_order_may_bring_its_own_migration() -> None:
         send(steps.PruneReleases(("a", "$(id)"))),
         send(steps.ReceiveArchive("a", '"; id; "')),
         send(Migrate("a", "a.1 b")),
+        send(Migrate("a", "a.1", "*")),
+        send(ReadMigrationEvents("../other", 0)),
+        send(ReadMigrationEvents("0123abcd", -1)),
+        send(GrantHold("../other", 1)),
+        send(GrantHold("0123abcd", 1), fields={"guard": "0123abcd", "number": "one"}),
+        send(ChangeHold("hold"), fields={"action": "stay"}),
+        send(ChangeHold("hold", 86400.0)),
         send(InstallStaticCatalog("../x")),
         send(steps.FindChangedFiles({"/etc/shadow": "0" * 64})),
         send(RestartUnit("flightmode-agent.service")),

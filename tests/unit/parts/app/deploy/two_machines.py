@@ -1,5 +1,6 @@
 """Two application machines and their entries in memory, for the commands of a deploy."""
 
+import asyncio
 import base64
 import hashlib
 import json
@@ -28,9 +29,10 @@ from flightmode.parts.app.deploy.over_ssh import Deployer
 from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.health_check import UNHEALTHY, UNSERVED
 from flightmode.parts.app.machines.lock_scripts import BUSY
+from flightmode.parts.app.migration.events import REFUSAL, STOPPED, EventKind, MigrationEvent
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.parts.app.release.check.probe.facts import MARK
-from flightmode.parts.app.workers.steps import PAUSE_WORKERS, RESUME_WORKERS
+from flightmode.parts.app.workers.steps import PAUSE_WORKERS, RESUME_WORKERS, STOP_TASKS
 from flightmode.parts.entry.drain.rules import wishes
 from flightmode.remote.port import RemoteCommandResult, RemoteHost
 from flightmode.store import codec
@@ -71,6 +73,11 @@ class Host:
     now_s: int = 1
     workers: str = ""
     """Empty, "installed" or "paused"."""
+    incompatible: str = ""
+    hold: str = ""
+    """Empty, "hold" or "pause"."""
+    guard_events: str = ""
+    grants: asyncio.Queue[int] = field(default_factory=asyncio.Queue)
 
     @property
     def is_up(self) -> bool:
@@ -80,7 +87,7 @@ class Host:
     async def run(self, command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
         if command.startswith('echo "now'):
             said = {"now": self.now_s, "current": self.current, "passed": self.passed}
-            said |= {"migrated": self.migrated, "deploys.json": self.record}
+            said |= {"migrated": self.migrated, "incompatible": self.incompatible, "deploys.json": self.record}
             said |= {"missing": "" if self.is_set_up else "run", "workers": self.workers}
             facts = [*said.items(), *(("built", each) for each in self.built)]
             return RemoteCommandResult(0, "".join(f"{key} {value}\n" for key, value in facts if value), "")
@@ -95,7 +102,43 @@ class Host:
             return RemoteCommandResult(0, "".join(f"{digest}  {each}\n" for each in self.built), "")
         if command.startswith("set -e\ndraft="):
             self.received = stdin
+        if command.startswith("grep -qs"):
+            return self._concurrent_step(command)
+        if "daemon.migration_guard" in command and not await self._run_guard():
+            return RemoteCommandResult(1, f"{STOPPED}requests could not be held\nDeploy again.", "")
         return self._step(command) if command.startswith("exec 9>") else OK
+
+    async def _run_guard(self) -> bool:
+        """Ask for a hold if the migration needs one.  Returns False if that is refused."""
+        site = self.site
+        self.guard_events = ""
+        if site.incompatible_change:
+            self.guard_events += f"{MigrationEvent(EventKind.HOLD, site.incompatible_change, 1).encode()}\n"
+            if await self.grants.get() == REFUSAL:
+                return False
+            if "migrate" not in site.broken:
+                self.guard_events += f"{MigrationEvent(EventKind.INCOMPATIBLE, site.incompatible_change).encode()}\n"
+        return True
+
+    def _concurrent_step(self, command: str) -> RemoteCommandResult:
+        if found := re.search(r"\.events (\d+)\Z", command):
+            return RemoteCommandResult(0, self.guard_events[int(found[1]) :], "")
+        if found := re.search(r"echo (\S+) > \S+\.grant\Z", command):
+            self.grants.put_nowait(int(found[1]))
+        elif STOP_TASKS in command:
+            self.workers = "paused"
+            self.site.happened(f"stop tasks {self.name}")
+        elif found := re.search(r"/hold (hold|pause|end)\b", command):
+            if f"entry@{self.name}" in self.site.broken:
+                return RemoteCommandResult(1, "", "the web entry does not answer")
+            self._change_hold(found[1])
+        return OK
+
+    def _change_hold(self, action: str) -> None:
+        before = self.hold
+        self.hold = "" if action == "end" else action
+        if self.hold != before:
+            self.site.happened(f"{self.hold or 'open'} {self.name}")
 
     def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
@@ -126,14 +169,20 @@ class Host:
             if "migrate" in site.broken:
                 return RemoteCommandResult(1, site.migration_error, "")
             self.migrated = text
+            is_guarded = "daemon.migration_guard" in command
+            if site.incompatible_change if is_guarded else "/incompatible" in command:
+                self.incompatible = text
             site.happened("migrate")
+            return RemoteCommandResult(0, self.guard_events if is_guarded else "", "")
         elif command.endswith("systemctl restart flightmode-app.service"):
             site.happened(f"restart {self.name}")
         elif "systemctl restart" in command or "systemctl stop" in command:
-            site.gaps += self.is_up and self.name not in site.drained
+            site.gaps += self.is_up and self.name not in site.drained and not self.hold
             self.current = text
             self.passed = text if self.is_up else ""
             site.happened(f"{text or 'stop'} {self.name}")
+            if self.is_up and "/hold end" in command:
+                self._change_hold("end")
         if self.is_up and '"checks_assets": true' in command:
             sentences = site.unserved.get(self.current, ())
             return RemoteCommandResult(0, "".join(f"{UNSERVED}{sentence}\n" for sentence in sentences), "")
@@ -155,13 +204,15 @@ class Site:
         self.hosts = {name: Host(name, self) for name in ("ams", "fra")}
         self.wishes, self.wall_s = EntryRequests(), 1000.0
         self.broken = set[str]()
-        """Releases, machines, "RELEASE@MACHINE", "build", "app.build" or "migrate"."""
+        """Releases, machines, "RELEASE@MACHINE", "entry@MACHINE", "build", "app.build" or "migrate"."""
         self.breaks_with_customers = self.silent = self.deaf = ""
         self.facts = dict[str, object]()
         """The answer of each built release."""
         self.facts_of = dict[str, dict[str, object]]()
         """The answers of the releases that differ from `facts`."""
         self.migration_error = "canceling statement due to lock timeout"
+        self.incompatible_change = ""
+        """What a guarded migration does that needs a hold."""
         self.unserved = dict[str, list[str]]()
         """For each release, what a check says of its page's files."""
         self.web_sockets = self.gaps = 0

@@ -1,0 +1,133 @@
+"""Tests a deploy whose migration needs a hold or a pause, or is stopped by its guard."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode import errors
+from flightmode.parts.app.migration.events import STOPPED
+from flightmode.parts.app.release.archive import PackedRelease
+from flightmode.remote.port import RemoteCommandResult
+from tests.unit.parts.app.deploy.two_machines import Site
+
+BUILT = "build ams, build fra"
+STOPPED_TASKS = f"{BUILT}, stop tasks ams, stop tasks fra"
+CHANGE = "drops or renames shop_order.note"
+
+
+@pytest.fixture
+def shop(site: Site) -> Site:
+    """Both machines have workers, and the next migration drops a column."""
+    site.incompatible_change = CHANGE
+    for host in site.hosts.values():
+        host.workers = "installed"
+    return site
+
+
+def is_at_rest(site: Site) -> bool:
+    return not site.drained and all((host.hold, host.workers) == ("", "installed") for host in site.hosts.values())
+
+
+async def deploy_with_pause(site: Site) -> None:
+    await replace(site.deploys(), pauses=True).deploy_commit(PackedRelease("b", "b", "", b"source"))
+
+
+async def test_an_incompatible_migration_commits_in_a_hold_and_all_machines_switch_at_once(shop: Site) -> None:
+    await shop.deploy("b")
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, migrate, b ams, open ams, b fra, open fra"
+    assert f"the migration {CHANGE}, so the running release must wait" in shop.news
+    assert (shop.history, shop.gaps, shop.cautions) == (["a", "b"], 0, "")
+    assert is_at_rest(shop)
+
+
+async def test_the_next_compatible_migration_needs_no_hold(site: Site) -> None:
+    site.incompatible_change = CHANGE
+    await site.deploy("b")
+    site.incompatible_change = ""
+    await site.deploy("c")
+    assert site.story == f"{BUILT}, migrate, drain ams, c ams, undrain ams, drain fra, c fra, undrain fra"
+
+
+async def test_a_pause_lasts_from_before_the_migration_until_the_switch(shop: Site) -> None:
+    await deploy_with_pause(shop)
+    assert shop.story == f"{STOPPED_TASKS}, pause ams, pause fra, migrate, b ams, open ams, b fra, open fra"
+    assert (shop.gaps, shop.cautions) == (0, "")
+    assert is_at_rest(shop)
+
+
+async def test_a_pause_ends_when_its_migration_fails(shop: Site) -> None:
+    shop.broken = {"migrate"}
+    with pytest.raises(errors.MigrationFailed):
+        await deploy_with_pause(shop)
+    assert shop.story == f"{STOPPED_TASKS}, pause ams, pause fra, open ams, open fra"
+    assert is_at_rest(shop)
+
+
+async def test_a_stopped_migration_ends_its_hold_and_gives_the_cause_without_the_traceback(shop: Site) -> None:
+    cause = "it has kept customers waiting for too long, in `CREATE INDEX ON shop_order (note)`"
+    shop.broken = {"migrate"}
+    shop.migration_error = f"Traceback (most recent call last):\n{STOPPED}{cause}\nBuild it concurrently."
+    with pytest.raises(errors.MigrationFailed) as caught:
+        await shop.deploy("b")
+    assert caught.value.message.splitlines() == [
+        f"the migration of b was stopped on ams: {cause}.",
+        "Build it concurrently.",
+        "No machine was switched.",
+        "ams has a.",
+        "fra has a.",
+    ]
+    assert caught.value.hint_text == "flightmode explain FM823"
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, open ams, open fra"
+    assert is_at_rest(shop)
+
+
+async def test_workers_that_an_earlier_deploy_left_paused_run_after_a_stopped_migration(shop: Site) -> None:
+    shop.hosts["fra"].workers = "paused"
+    shop.broken = {"migrate"}
+    with pytest.raises(errors.MigrationFailed):
+        await shop.deploy("b")
+    assert "stop tasks fra" in shop.events
+    assert is_at_rest(shop)
+
+
+async def test_nothing_commits_if_one_entry_can_not_hold(shop: Site) -> None:
+    shop.broken = {"entry@fra"}
+    with pytest.raises(errors.MigrationFailed, match="requests could not be held"):
+        await shop.deploy("b")
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, open ams"
+    assert "requests can't be held on fra: the web entry does not answer" in shop.cautions
+    assert is_at_rest(shop)
+
+
+async def test_a_machine_that_is_lost_as_the_hold_begins_does_not_keep_the_other_holding(
+    shop: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = shop.hosts["fra"].run
+
+    async def run_until_hold(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
+        if "/hold " in command:
+            raise errors.HostUnreachable("fra: lost the SSH connection")
+        return await run(command, stdin)
+
+    monkeypatch.setattr(shop.hosts["fra"], "run", run_until_hold)
+    with pytest.raises(errors.DeployUnfinished, match="lost the connection to fra"):
+        await shop.deploy("b")
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, open ams"
+
+
+async def test_a_release_that_serves_on_one_machine_stays_because_the_old_one_does_not_fit(shop: Site) -> None:
+    shop.broken = {"b@fra"}
+    with pytest.raises(errors.ReleaseUnhealthy, match=r"(?s)ImportError.*It was not taken back.*flightmode rollback"):
+        await shop.deploy("b")
+    assert shop.releases == ["b", "b"]
+    assert is_at_rest(shop)
+    await shop.deploys().rollback()
+    assert (shop.releases, shop.history) == (["a", "a"], ["a"])
+
+
+async def test_a_release_that_serves_nowhere_goes_back_and_the_error_names_the_change(shop: Site) -> None:
+    shop.broken = {"b"}
+    with pytest.raises(errors.ReleaseUnhealthy, match=f"A committed migration {CHANGE}, so the old release may fail"):
+        await shop.deploy("b")
+    assert shop.releases == ["a", "a"]
+    assert is_at_rest(shop)
