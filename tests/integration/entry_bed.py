@@ -17,7 +17,14 @@ from aiohttp import web
 
 from chaos.entries import DOMAIN, HAPROXY, Entries, Entry, loopback_site, real_entries
 from flightmode.daemon.entry import prepare_haproxy_config
-from flightmode.model.web.entry import REPORT_PATH, EntryOrders, EntryReport, EntryRequests, is_covered_by_certificate
+from flightmode.model.web.entry import (
+    NEWS_PATH,
+    REPORT_PATH,
+    EntryOrders,
+    EntryReport,
+    EntryRequests,
+    is_covered_by_certificate,
+)
 from flightmode.parts.entry.haproxy.accepted_config import EntryStateDir
 from flightmode.parts.entry.haproxy.controller import EntryController
 from flightmode.pki import CertificateAuthority, server_context
@@ -151,6 +158,8 @@ class Node:
         return revision
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+        if request.path == NEWS_PATH:
+            return web.json_response({"revision": self.orders.wishes_revision if self.orders else 0})
         assert request.path == REPORT_PATH
         if self.is_silent:
             await asyncio.Event().wait()

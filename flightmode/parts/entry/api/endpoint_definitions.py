@@ -12,7 +12,7 @@ from flightmode.api.routes import bodies
 from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
 from flightmode.errors import RequestUnknown
 from flightmode.model.web import entry_overview
-from flightmode.model.web.entry import REPORT_PATH, EntryReport, OrdersAnswer
+from flightmode.model.web.entry import NEWS_PATH, NEWS_WITHIN_S, REPORT_PATH, EntryReport, OrdersAnswer
 from flightmode.model.web.entry_overview import EntryOverview
 
 _NO_ENTRY: Final = {404: "This node's flightmode.toml has no `[entry]`."}
@@ -34,6 +34,12 @@ class EntryReportBody(BaseModel):
 
 class EntryAnswer(RecordBody[EntryOverview]):
     """All that this node knows of the web entry."""
+
+
+class EntryNews(ApiAnswer):
+    """When the drains or the maintenance mode last changed."""
+
+    revision: int = Field(description="The revision of the wishes that this node has.")
 
 
 class DrainBody(bodies.StrictBody):
@@ -97,6 +103,16 @@ RECEIVE_REPORT: Final = POST(
     hears=True,
     admits=ENTRIES,
 )
+GET_NEWS: Final = GET(
+    NEWS_PATH,
+    "entry_news",
+    f"For web entries: wait up to {NEWS_WITHIN_S:g} seconds for a change of the drains or the maintenance mode.",
+    {200: "The revision.", **_NO_ENTRY},
+    EntryNews,
+    queries=(("known", "The revision of the wishes that the entry has. With any other, the node answers at once."),),
+    live=True,
+    admits=ENTRIES,
+)
 DRAIN: Final = _build_post_endpoint(
     entry_overview.DRAIN_PATH,
     "drain",
@@ -121,7 +137,7 @@ REQUEST_DNS_TRIAL: Final = _build_post_endpoint(
 
 def list_unused_routes() -> list[Route]:
     """Return routes that check the body, and then say that there is no entry."""
-    endpoints = GET_OVERVIEW, RECEIVE_REPORT, DRAIN, UNDRAIN, SET_MAINTENANCE, REQUEST_DNS_TRIAL
+    endpoints = GET_OVERVIEW, RECEIVE_REPORT, GET_NEWS, DRAIN, UNDRAIN, SET_MAINTENANCE, REQUEST_DNS_TRIAL
     return [(endpoint, partial(_refuse_request, endpoint)) for endpoint in endpoints]
 
 

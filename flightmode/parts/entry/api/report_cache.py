@@ -59,6 +59,17 @@ class EntryReportCache:
         self._orders_s = self._began_s
         self._awaited_until_s = self._began_s
         self._maintenance_s: float | None = None
+        self._refreshed = asyncio.Event()
+
+    @property
+    def wishes_revision(self) -> int:
+        """The revision at which the copy's wishes last changed."""
+        return 0 if self._copy is None else self._copy.state.wishes.revision
+
+    async def wait_for_refresh(self) -> None:
+        """Return when the copy has been replaced."""
+        self._refreshed.clear()
+        await self._refreshed.wait()
 
     def store_report(self, latest: LatestEntryReport) -> None:
         """Keep a listed machine's report, unless a newer one is known."""
@@ -140,6 +151,7 @@ class EntryReportCache:
             probes = self._freshness.filter_fresh(state.probes, self._now_s(), self.wall_s())
             self._note_change_times(state)
             self._copy = _CachedState(state, sent_s, probes)
+            self._refreshed.set()
         return state
 
     def _cached_revision(self) -> int:

@@ -1,8 +1,10 @@
 """`/entry`: takes the web entries' reports and people's requests, and hands out the orders."""
 
+import asyncio
 import ssl
 import uuid
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -17,12 +19,20 @@ from flightmode.api.routes.context import ApiContext, ApiPart
 from flightmode.api.server.auth import OWNER, caller_of
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.model.cluster.audit_log import AuditEntry
-from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode, OrdersAnswer, entry_common_name
+from flightmode.model.web.entry import (
+    NEWS_WITHIN_S,
+    EntryRequests,
+    MachineDrain,
+    MaintenanceMode,
+    OrdersAnswer,
+    entry_common_name,
+)
 from flightmode.model.web.entry_overview import HURRY_QUERY, PATH, LatestEntryReport
 from flightmode.parts.entry.api import endpoint_definitions
 from flightmode.parts.entry.api.endpoint_definitions import (
     DrainBody,
     EntryAnswer,
+    EntryNews,
     EntryReportBody,
     EntryRequestAccepted,
     MaintenanceBody,
@@ -51,6 +61,7 @@ class EntryRoutes:
         return [
             (endpoint_definitions.GET_OVERVIEW, self.get_overview),
             (endpoint_definitions.RECEIVE_REPORT, self.receive_report),
+            (endpoint_definitions.GET_NEWS, self.get_news),
             (endpoint_definitions.DRAIN, self.drain),
             (endpoint_definitions.UNDRAIN, self.undrain),
             (endpoint_definitions.SET_MAINTENANCE, self.set_maintenance),
@@ -70,6 +81,13 @@ class EntryRoutes:
             raise NotAllowed(text, hint="flightmode provision")
         self.entries.store_report(LatestEntryReport(0.0, report))
         return JSONResponse(codec.to_data(OrdersAnswer(self.entries.orders_for(report))))
+
+    async def get_news(self, request: Request) -> Response:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(NEWS_WITHIN_S):
+                while str(self.entries.wishes_revision) == request.query_params.get("known"):
+                    await self.entries.wait_for_refresh()
+        return JSONResponse(EntryNews(revision=self.entries.wishes_revision).model_dump())
 
     async def drain(self, request: Request) -> Response:
         body = await bodies.parse_body(request, DrainBody)

@@ -96,6 +96,7 @@ class EntryController:
                 try:
                     report = await self.reconcile_once()
                     self._nodes.post_to_nodes(self._settings.nodes, report, self._settings.witnesses)
+                    self._watch_wishes()
                     every_s = report_interval_s(report, self._now_s() - self._news_s, self._now_s() - self._awaited_s)
                 except Exception:
                     _log.exception("internal error in the entry's controller")
@@ -104,6 +105,12 @@ class EntryController:
                         await self._woken.wait()
         finally:
             await self._nodes.close()
+
+    def _watch_wishes(self) -> None:
+        """While a command waits, have the nodes end this loop's pause as soon as they have its drain."""
+        if self._orders is not None and is_still_awaited(self._now_s() - self._awaited_s):
+            urls = [url for url in self._settings.nodes if url not in self._settings.witnesses]
+            self._nodes.watch_wishes(urls, self._orders.wishes_revision, self.wake)
 
     @property
     def orders(self) -> EntryOrders | None:

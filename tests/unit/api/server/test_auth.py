@@ -29,7 +29,7 @@ ACCESS = AccessControl(
     read_ci_fingerprints=lambda: {"github": "new", "gitlab": "other"},
 )
 METRICS_TOKEN = derive_metrics_token("shared")
-ENTRY = {"POST /entry/report"}
+ENTRY = {"POST /entry/report", "GET /entry/news"}
 RELAY = {
     *("POST /releases/runners/{machine}/calls", "GET /releases/runner/wanted"),
     *("GET /releases/runner/calls", "POST /releases/runner/replies/{call}"),

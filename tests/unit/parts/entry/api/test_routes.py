@@ -57,6 +57,16 @@ async def test_the_entries_hurry_for_a_while_only_if_the_owner_asks_for_it() -> 
         assert orders.is_awaited == is_awaited
 
 
+async def test_an_entry_that_waits_for_news_hears_of_a_drain_and_of_nothing_else() -> None:
+    node = Node()
+    await node.read_report("web2")
+    waiting = asyncio.create_task(call(node.app, "GET", "/entry/news", query="known=0", certificate="entry.web1"))
+    await node.store_certificate()
+    assert not (await asyncio.wait([waiting], timeout=0.05))[0]
+    drained = await node.read_request("drain", machine="web1")
+    assert (await waiting).json == {"revision": drained.json["revision"]}
+
+
 async def test_orders_need_a_fresh_copy() -> None:
     node = Node()
     assert await node.read_report("web1") is None

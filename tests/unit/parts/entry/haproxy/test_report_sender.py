@@ -1,6 +1,8 @@
 """An entry's talk with the nodes."""
 
+import asyncio
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import cast
 
@@ -28,6 +30,21 @@ async def test_orders_arrive_while_another_node_is_silent(tmp_path: Path) -> Non
         await until(lambda: taken, equals=[node.orders])
         await nodes.close()
     assert node.reports == {"web1": EntryReport("web1", obeys=2)}
+
+
+async def test_new_wishes_wake_the_entry_once_even_if_no_report_fetches_them(tmp_path: Path) -> None:
+    cluster, apps = CertificateAuthority.create("cluster"), CertificateAuthority.create("apps")
+    issue_entry_certificate(apps, cluster, "web1", tmp_path / "tls")
+    node = Node()
+    woken = list[int]()
+    nodes = EntryReportSender(tmp_path / "tls", lambda _: None)
+    async with node.serving(tmp_path / "node", cluster, apps) as url:
+        for revision in (2, 3, 4, 4, 5):
+            node.orders = EntryOrders(revision, revision)
+            nodes.watch_wishes((url,), 3, partial(woken.append, revision))
+            await asyncio.wait(nodes._waits.values())
+        await nodes.close()
+    assert woken == [4, 5]
 
 
 async def test_the_witness_gets_reports_but_gives_no_orders(tmp_path: Path) -> None:
