@@ -30,7 +30,7 @@ _EXIT_S = 5.0
 """An idle worker exits within this time, and so frees its ports for its successor."""
 _TASKS_S = 30.0
 """How long an incompatible migration waits for running tasks."""
-_POLL_S = 0.1
+_POLL_S = 0.05
 _MOVE_ATTEMPTS = 5
 _INTENDED = "intended"
 _EXITS = "exits"
@@ -113,8 +113,17 @@ def restart_workers(settings: WorkerSettings, units: list[str]) -> list[RunningW
     if units:
         # A failure is ignored here, because the health check reports it with the unit's log.
         _succeeds("systemctl", "reset-failed", *units)
+        if ended := [unit for unit in units if _awaits_restart(unit)]:
+            # `start` would wait for `RestartSec=`.
+            _succeeds("systemctl", "restart", "--no-block", *ended)
         _succeeds("systemctl", "start", *units)
     return in_place
+
+
+def _awaits_restart(unit: str) -> bool:
+    """Whether the worker has exited, and systemd has not begun to start its successor."""
+    output = _run("systemctl", "show", "--property=MainPID,ActiveState,SubState", unit).split()
+    return "MainPID=0" in output and ("ActiveState=deactivating" in output or "SubState=auto-restart" in output)
 
 
 def pause_workers(settings: WorkerSettings, units: list[str]) -> list[RunningWorker]:

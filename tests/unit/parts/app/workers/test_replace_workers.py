@@ -115,6 +115,22 @@ def test_a_worker_is_paused_before_provision_removes_it(tmp_path: Path) -> None:
     assert [path.name for path in (*tmp_path.glob("units/*"), *tmp_path.glob("workers/*"))] == [app_paths.WEB_UNIT]
 
 
+@pytest.mark.parametrize(
+    ("state", "is_hurried"),
+    [
+        ("MainPID=0 ActiveState=activating SubState=auto-restart", True),
+        ("MainPID=0 ActiveState=deactivating SubState=stop-post", True),
+        ("MainPID=0 ActiveState=activating SubState=start-pre", False),
+        ("MainPID=7 ActiveState=active SubState=running", False),
+    ],
+)
+def test_only_a_unit_without_a_worker_or_a_successor_skips_the_pause_before_its_restart(
+    monkeypatch: pytest.MonkeyPatch, state: str, is_hurried: bool
+) -> None:
+    monkeypatch.setattr(replace_workers, "_run", lambda *_: state.replace(" ", "\n"))
+    assert replace_workers._awaits_restart(MAIL) == is_hurried
+
+
 def test_a_worker_that_has_not_exited_is_named(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (tmp_path / "workers/mail").mkdir(parents=True)
