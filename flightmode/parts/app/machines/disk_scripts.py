@@ -47,7 +47,8 @@ def free_disk_space(instance: AppInstance, keep: Iterable[str], archive_bytes: i
     return render_program(
         __file__,
         "free_disk_space.sh",
-        prune_releases=prune_releases(instance, keep),
+        prune_releases=prune_releases(instance, keep, keeps_images=True),
+        prune_images=_prune_images(instance),
         at=instance,
         extra_mb=4 * archive_bytes // 2**20 + SPARE_MB,
         cache_mb=_CACHE_MB,
@@ -55,14 +56,26 @@ def free_disk_space(instance: AppInstance, keep: Iterable[str], archive_bytes: i
     )
 
 
-def prune_releases(instance: AppInstance, keep: Iterable[str]) -> str:
+def prune_releases(instance: AppInstance, keep: Iterable[str], *, keeps_images: bool = False) -> str:
     """Delete the releases that are not in `keep`, unless a process uses them.
 
     The release before the last switch stays too: a job may be starting from it at this moment.
     """
     return render_program(
-        __file__, "prune_releases.sh", at=instance, keep=list(keep), prune_pythons=_prune_pythons(instance)
+        __file__,
+        "prune_releases.sh",
+        at=instance,
+        keep=list(keep),
+        prune_images="" if keeps_images else _prune_images(instance),
+        prune_pythons=_prune_pythons(instance),
     )
+
+
+def _prune_images(instance: AppInstance) -> str:
+    """Remove from podman's store what no release needs."""
+    return f"""if [ -d {instance.image_store_dir} ] && [ -f {instance.prune_images_script} ]; then
+    sh {instance.prune_images_script} || echo "old images could not be removed from {instance.image_store_dir}" >&2
+fi"""
 
 
 def _prune_pythons(instance: AppInstance) -> str:

@@ -21,8 +21,6 @@ if [ -d @at.chunks_dir@ ]; then
     done
 fi
 ls @at.images_dir@/* >/dev/null 2>&1 || rm -rf @at.image_store_dir@
-if [ -d @at.image_store_dir@ ] && [ -f @at.prune_images_script@ ]; then
-    sh @at.prune_images_script@ || echo "old images could not be removed from @at.image_store_dir:raw@" >&2
-fi
+@prune_images:raw@
 ls -d @at.releases_dir@/*/rootfs >/dev/null 2>&1 || rm -f @at.directory@/enter-image
 @prune_pythons:raw@
