@@ -27,6 +27,11 @@ from flightmode.shell_template import sh
 
 _PYTHON_INSTALL_S: Final = 1800
 _LOCKED_OPTIONS: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
+_SHA256SUM: Final = (
+    f"{SYSTEM_PYTHON} -IS -c "
+    """'import hashlib, sys; print(hashlib.file_digest(sys.stdin.buffer, "sha256").hexdigest(), " -")'"""
+)
+"""Prints what `sha256sum` does.  That of Debian 12 lacks the processor's SHA instructions, and takes far longer."""
 
 HAS_BUILD_TOOLS: Final = sh(
     t"""[ "$(dpkg-query --status {build_failures.BUILD_TOOLS} | grep -c '^Status: .* ok installed')" """
@@ -59,7 +64,7 @@ def _install_uv(root: str) -> str:
     """
     uv = f"{root}/uv"
     locked = get_locked_uv()
-    fingerprint = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
+    fingerprint = f'"{locked.version} $({_SHA256SUM} 2>/dev/null < {uv})"'
     return render_program(
         __file__,
         "install_uv.sh",
