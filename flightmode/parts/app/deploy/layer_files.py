@@ -1,31 +1,17 @@
 """Names the files in the containers' layers, before a command restarts the application and so discards them."""
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final
 
-from flightmode.config import Config
 from flightmode.errors import ReleaseMisconfigured
-from flightmode.model.app.app_report import LAYERS_RESULT, LAYERS_UNIT
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each
-from flightmode.parts.app.machines.steps import MachineStep
+from flightmode.parts.app.machines.steps import ScanLayers
 from flightmode.parts.app.workers.rules.layers import describe_layer_files, parse_layer_scan
 
 _REMEDY: Final = """`flightmode explain FM886` shows how to copy them. Then repeat this with --despite-findings.
 If none must be kept, add the path to `disposable_volumes` in [app.image], and run `flightmode provision`."""
-
-
-@dataclass(frozen=True, slots=True)
-class ScanLayers(MachineStep):
-    """Print the uptime, and the result of a new scan.  A rollback is urgent, so after 5 s print the last result."""
-
-    def render(self, config: Config, token: str) -> str:
-        # The application's user owns the result's directory.
-        return f"""timeout 5 systemctl start {LAYERS_UNIT}
-cut -d ' ' -f 1 /proc/uptime
-dd if={LAYERS_RESULT} iflag=nofollow,nonblock bs=64K count=1 status=none"""
 
 
 async def name_layer_files(

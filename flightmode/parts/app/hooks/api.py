@@ -57,7 +57,7 @@ def _start_release_routes(
     archives = UploadedArchives(locations_of(config, node.name).state_dir / ARCHIVES_DIR)
     read_settings = partial(read_packing_settings, config)
     routes = ReleaseRoutes(
-        records, archives, read_targets, read_settings, api.agent.wall_s, on_new_order=relay.wake_runners
+        records, archives, read_targets, read_settings, api.agent.wall_s, wake_runners=relay.wake_runners
     )
     return build_release_part(routes)
 

@@ -14,6 +14,7 @@ from pydantic import Field
 
 from flightmode.config import Config
 from flightmode.model.app.app_paths import ENVIRONMENT, PRODUCTION
+from flightmode.model.app.app_report import LAYERS_RESULT, LAYERS_UNIT
 from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.parts.app.machines import disk_scripts, lock_scripts, unit_scripts
 from flightmode.program_files import render_program
@@ -137,6 +138,17 @@ class FindChangedFiles(MachineStep):
 
     def render(self, config: Config, token: str) -> str:
         return disk_scripts.compare_digests(self.digests)
+
+
+@dataclass(frozen=True, slots=True)
+class ScanLayers(MachineStep):
+    """Print the uptime, and the result of a new scan.  A rollback is urgent, so after 5 s print the last result."""
+
+    def render(self, config: Config, token: str) -> str:
+        # The application's user owns the result's directory.
+        return f"""timeout 5 systemctl start {LAYERS_UNIT}
+cut -d ' ' -f 1 /proc/uptime
+dd if={LAYERS_RESULT} iflag=nofollow,nonblock bs=64K count=1 status=none"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ class ReleaseRoutes:
     read_packing_settings: Callable[[], dict[str, Any]]
     wall_s: Callable[[], float]
     longest_wait_s: float = 10.0
-    on_new_order: Callable[[], None] = lambda: None
+    wake_runners: Callable[[], None] = lambda: None
     _uploading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def list_routes(self) -> list[Route]:
@@ -124,7 +124,7 @@ class ReleaseRoutes:
             after = orders.open_order(before.value, order, orderer)
             audit_entry = AuditEntry(order.by, orders.describe_order(after), order.wall_s)
             if await self.records.replace(before, after, audit_entry, activity_unchanged):
-                self.on_new_order()
+                self.wake_runners()
                 return
         raise StoreUnknown("others keep changing the releases or the audit log, so the request was not stored")
 
@@ -139,6 +139,9 @@ class ReleaseRoutes:
             chunk += piece
             if len(chunk) > CHUNK_BYTES:
                 raise RequestWrong(f"one request may have at most {CHUNK_BYTES} bytes")
+        if offset == 0:
+            # An order will follow.  They load meanwhile, and then don't compete with its conductor.
+            self.wake_runners()
         async with self._uploading:
             received = await asyncio.to_thread(self.archives.append_chunk, digest, offset, size, bytes(chunk))
         return JSONResponse({"received": received})

@@ -14,7 +14,6 @@ from flightmode.config import Config, parse_config
 from flightmode.config.release_settings import apply_release_settings
 from flightmode.errors import FlightmodeError
 from flightmode.machine.processes import TOML
-from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.migration_steps import ChangeHold, GrantHold, Migrate, ReadMigrationEvents, StopTasks
 from flightmode.parts.app.deploy.steps import RestartUnit, StopApplication, Switch
 from flightmode.parts.app.machines.steps import (
@@ -33,6 +32,7 @@ from flightmode.parts.app.machines.steps import (
     ReleaseLock,
     RenewLock,
     SaveRecord,
+    ScanLayers,
     SendArchive,
 )
 from flightmode.parts.app.release.check.steps import ProbeRelease

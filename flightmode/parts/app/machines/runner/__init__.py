@@ -6,7 +6,7 @@
 
 All three are clients of the API, so no machine opens a port or a socket.  The API holds a call only while the
 conductor waits for its reply.  It stores nothing, and may restart at any time.  The proxy learns only that a call is
-waiting, or that a new order will bring one.  The runner exits when it is idle.
+waiting, or that an upload or a new order will bring one.  The runner exits when it is idle.
 
 Any call or reply can be lost, and the conductor then repeats the call.  That is harmless: the runner gives each step
 an id before it gets the step, and runs each id once.  A restarted runner knows no earlier id, so the conductor learns

@@ -133,7 +133,7 @@ class RunnerRoutes:
         ]
 
     def wake_runners(self) -> None:
-        """Have each machine start its runner now, so that it loads while the conductor does."""
+        """Have each machine start its runner now, so that it has loaded when the conductor calls."""
         for mailbox in self._mailboxes.values():
             mailbox.is_call_coming = True
             mailbox.arrived.set()

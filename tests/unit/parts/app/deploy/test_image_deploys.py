@@ -12,7 +12,6 @@ from flightmode.errors import ChunksMissing, ConfigInvalid, ReleaseMisconfigured
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.app_report import LocalFiles
 from flightmode.model.app.image_release import ImageRelease
-from flightmode.parts.app.deploy.layer_files import ScanLayers
 from flightmode.parts.app.deploy.steps import switch_release
 from flightmode.parts.app.machines import disk_scripts, steps
 from flightmode.parts.app.machines.image_access import (
@@ -21,6 +20,7 @@ from flightmode.parts.app.machines.image_access import (
     prepare_for_image,
     render_repair_command,
 )
+from flightmode.parts.app.machines.steps import ScanLayers
 from flightmode.parts.app.machines.trusted_digests import compute_digest
 from flightmode.parts.app.release.archive import read_image
 from flightmode.parts.app.release.check.check_release import describe_setup
@@ -270,6 +270,16 @@ def test_a_failed_load_and_pruning_both_free_the_store(tmp_path: Path) -> None:
     assert machine.sh("set -e\n" + image_scripts.load_release(CONFIG, "a")).status == 1
     assert machine.sh("set -e\n" + disk_scripts.prune_releases(PRODUCTION, ["a"])).status == 0
     assert (tmp_path / "verbs").read_text() == "store prune\n" * 2
+
+
+def test_podman_is_asked_for_room_before_a_build_only_if_the_disk_lacks_it(tmp_path: Path) -> None:
+    machine = Scratch(tmp_path)
+    (tmp_path / "store").mkdir()
+    store_image(machine, "a", b"base")
+    machine.program("etc/prune-images", "echo pruned")
+    for archive_bytes, is_pruned in ((0, False), (2**60, True)):
+        result = machine.sh("set -e\n" + disk_scripts.free_disk_space(PRODUCTION, ["a"], archive_bytes))
+        assert ("pruned" in result.out) == is_pruned
 
 
 def test_only_the_new_releases_static_files_can_stop_a_deploy(tmp_path: Path) -> None:
