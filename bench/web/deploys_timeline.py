@@ -18,6 +18,7 @@ _PHASES: Final = {
     r"(\w+): draining": r"\1: drain",
     r"(\w+): starting ": r"\1: stop, start, check",
     r"(\w+): \S+ is healthy": r"\1: undrain, check again",
+    r"(\w+): checking that the workers": r"\1: workers stay up",
 }
 """A deploy's lines, and the phase that each begins."""
 

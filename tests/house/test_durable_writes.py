@@ -19,6 +19,7 @@ EXCEPTIONS = {
     "in memory: /proc, /run, a pipe or a memfd": {
         "machine/home_scan.py": 2,
         "machine/layer_scan.py": 2,
+        "parts/app/machines/health_check.py": 1,
         "parts/app/workers/provision/worker_exit_lease.sh": 1,
         "parts/app/workers/provision/monitoring.py": 1,
         "parts/app/workers/boot_hold.py": 1,

@@ -15,10 +15,10 @@ from flightmode.model.web.page_answers import EntryAnswers
 from flightmode.model.web.scheduler_report import SchedulerReport
 
 REPORT_PATH: Final = "/entry/report"
+"""Each entry posts its `EntryReport` here, on every node.  The answer has its `EntryOrders`."""
 NEWS_PATH: Final = "/entry/news"
 NEWS_WITHIN_S: Final = 3.0
 """How long a node holds that request while the wishes stay the same."""
-"""Each entry posts its `EntryReport` here, on every node.  The answer has its `EntryOrders`."""
 REPORT_EVERY_S: Final = 5.0
 PLANNED_S: Final = 3600.0
 """How long a drain or a maintenance counts as somebody's work in progress."""

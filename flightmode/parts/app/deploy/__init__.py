@@ -24,6 +24,7 @@ The flow
       UNDRAIN          Let requests in.  Then check the health of the switched machines again.
       COMPARE_ERRORS   Once, before the second machine: the first is a canary, and its customers must not get
                        more errors than the others.  Only an order has this step.
+      CHECK_WORKERS    Wait for what is left of the 5 s for which the workers must stay up after SWITCH.
     DRAIN_LEFT_OUT     Drain the machines that --without has left out.
 
   A rollback is the same run towards an earlier release, without CHECK_RELEASE and MIGRATE.  A *catch-up* is the same

@@ -36,6 +36,7 @@ _RUN_APPLICATION: Final = (
     DeployStepKind.SWITCH_ALL,
     DeployStepKind.SWITCH,
     DeployStepKind.CHECK_HEALTH,
+    DeployStepKind.CHECK_WORKERS,
 )
 """The steps whose output may be an error of the application."""
 

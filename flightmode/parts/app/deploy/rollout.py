@@ -50,7 +50,7 @@ _CHANGE_A_MACHINE: Final = (
     DeployStepKind.RESUME,
 )
 """The machines' state is read again after these steps."""
-_WAIT: Final = (DeployStepKind.DRAIN, DeployStepKind.COMPARE_ERRORS)
+_WAIT: Final = (DeployStepKind.DRAIN, DeployStepKind.COMPARE_ERRORS, DeployStepKind.CHECK_WORKERS)
 """And after these, because a machine may be lost meanwhile."""
 
 Judge = Callable[[Sequence[str], Sequence[str]], Awaitable[str]]
@@ -149,6 +149,9 @@ class DeployRollout:
             # Once, before the second machine is drained:
             case DeployStepKind.COMPARE_ERRORS:
                 return await self._compare_errors(names)
+            # Before the next machine is drained, and before the end:
+            case DeployStepKind.CHECK_WORKERS:
+                return await try_on_each(names, self._check_workers)
             # Last, for the machines that were left out:
             case DeployStepKind.DRAIN_LEFT_OUT:
                 await run_on_each(names, self.traffic.drain_skipped_machine)
@@ -352,7 +355,9 @@ class DeployRollout:
             return await machines.run_checked_step(name, StopApplication())
         machines.report(f"{name}: {'going back to' if self.progress.failure else 'starting'} {release}")
         is_first_start = self.progress.failure is None and is_unstarted(machines.record, machines.present)
-        result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start))
+        # The way back has no CHECK_WORKERS.
+        hands_over = self.progress.failure is None and machines.seen[name].has_workers
+        result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start, hands_over=hands_over))
         problem = machines.read_check_result(name, result) or self._check_assets(result.out)
         if problem is None:
             machines.report(f"{name}: {release} is healthy")
@@ -373,3 +378,9 @@ class DeployRollout:
         others = [name for name in self.machines.present_names if name not in changed]
         objection = await self.judge(changed, others)
         return {changed[0]: Problem(objection)} if objection else {}
+
+    async def _check_workers(self, name: str) -> Problem | None:
+        machines = self.machines
+        machines.report(f"{name}: checking that the workers stay up")
+        check = CheckHealth(machines.config.app.start_s, is_steady=True, takes_over=True)
+        return await machines.run_checked_step(name, check)

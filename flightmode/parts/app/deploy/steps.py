@@ -31,6 +31,8 @@ class Switch(LockedStep):
     """Whether an image's start script may migrate.  Then its web server starts alone."""
     ends_hold: bool = False
     """Whether requests are held.  Then the web server starts first, and the hold ends as soon as it answers."""
+    hands_over: bool = False
+    """Whether a later `CheckHealth` sees to it that the workers stay up."""
 
     def render_change(self, config: Config) -> str:
         return switch_release(
@@ -39,6 +41,7 @@ class Switch(LockedStep):
             keeps_paused=self.keeps_paused,
             is_first_start=self.is_first_start,
             ends_hold=self.ends_hold,
+            hands_over=self.hands_over,
         )
 
 
@@ -63,7 +66,13 @@ class RestartUnit(LockedStep):
 
 
 def switch_release(
-    config: Config, release: str, *, keeps_paused: bool = False, is_first_start: bool = False, ends_hold: bool = False
+    config: Config,
+    release: str,
+    *,
+    keeps_paused: bool = False,
+    is_first_start: bool = False,
+    ends_hold: bool = False,
+    hands_over: bool = False,
 ) -> str:
     """Make the release the current one, restart the units, and check them."""
     at = config.app.instance
@@ -88,7 +97,12 @@ def switch_release(
         restart_web_server=_restart_command(at.web_unit),
         list_still_finishing=LIST_STILL_FINISHING if at == PRODUCTION else "",
         check_health=check_health(
-            config, within_s=config.app.start_s, is_steady=True, since="$since", checks_assets=True
+            config,
+            within_s=config.app.start_s,
+            is_steady=True,
+            since="$since",
+            checks_assets=True,
+            hands_over=hands_over,
         ),
         mark_as_passed=write_atomically(at, at.passed_marker, release),
     )

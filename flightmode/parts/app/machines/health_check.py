@@ -72,6 +72,10 @@ class AppHealthCheck:
     static_prefixes: list[str] = field(default_factory=list)
     takes_any_answer: bool = False
     """Whether the web server must only have started.  Its page may report the workers, which wait for that."""
+    hands_over_to: str = ""
+    """A file through which a later check takes over the rest of `steady_s`, unless a unit has crashed already."""
+    takes_over_from: str = ""
+    """Such a file.  The time since then counts if the same processes still run."""
 
 
 @dataclass(frozen=True)
@@ -110,12 +114,11 @@ def _print_log(unit: str, since: str) -> None:
 def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
     """Return why the application is not healthy, and the unit at fault.  Both are empty if it is healthy."""
     began_s = time.monotonic()
-    steady_since_s = began_s
     lease_awaited_s = began_s
     first_states = {unit: _read_unit_state(unit) for unit in check.units}
-    previous_states = first_states
+    states = first_states
+    steady_since_s, previous_runs = _read_handover(check) or (began_s, _identify_runs(states))
     while True:
-        states = {unit: _read_unit_state(unit) for unit in check.units}
         problem, failed_unit = _find_unstarted_command(check.units)
         counted_from_s = began_s
         if problem:
@@ -130,26 +133,38 @@ def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
             within_s += _LEASE_WITHIN_S
             if problem:
                 lease_awaited_s = time.monotonic()
-        if any(_identify_run(states[unit]) != _identify_run(previous_states[unit]) for unit in states):
+        if _identify_runs(states) != previous_runs:
             steady_since_s = time.monotonic()
-        previous_states = states
+        previous_runs = _identify_runs(states)
+        crashes = {unit: int(states[unit]["NRestarts"]) - int(first_states[unit]["NRestarts"]) for unit in states}
         for unit, state in states.items():
-            crashes = int(state["NRestarts"]) - int(first_states[unit]["NRestarts"])
-            if crashes >= _CRASHES or state["ActiveState"] == "failed":
+            if crashes[unit] >= _CRASHES or state["ActiveState"] == "failed":
                 return f"{unit} keeps exiting", unit
             if state["ActiveState"] == "inactive":
                 return f"{unit} has stopped", unit
         now_s = time.monotonic()
-        if not problem and now_s - steady_since_s >= check.steady_s:
+        may_hand_over = bool(check.hands_over_to) and not any(crashes.values())
+        if not problem and (may_hand_over or now_s - steady_since_s >= check.steady_s):
+            if check.hands_over_to:
+                Path(check.hands_over_to).write_text(json.dumps([steady_since_s, previous_runs]))
             return "", ""
         if problem and now_s - counted_from_s >= within_s:
             return f"{TIMED_OUT}{within_s:g} s, {problem}", failed_unit
         time.sleep(_POLL_S)
+        states = {unit: _read_unit_state(unit) for unit in check.units}
 
 
-def _identify_run(state: dict[str, str]) -> tuple[str, bool]:
-    """Return a value that changes whenever the command starts.  A singleton keeps its pid when it gets the lease."""
-    return state["MainPID"], state.get("StatusText") == "lease: here"
+def _read_handover(check: AppHealthCheck) -> tuple[float, dict[str, str]] | None:
+    """Return since when an earlier check has seen which runs.  A boot deletes the file, so the clock is the same."""
+    if not check.takes_over_from or not os.path.exists(check.takes_over_from):
+        return None
+    steady_since_s, runs = json.loads(Path(check.takes_over_from).read_text())
+    return steady_since_s, runs
+
+
+def _identify_runs(states: dict[str, dict[str, str]]) -> dict[str, str]:
+    """Return a value that changes whenever a command starts.  A singleton keeps its pid when it gets the lease."""
+    return {unit: f"{state['MainPID']} {state.get('StatusText') == 'lease: here'}" for unit, state in states.items()}
 
 
 def _find_unsettled_lease(check: AppHealthCheck, states: dict[str, dict[str, str]]) -> tuple[str, str]:

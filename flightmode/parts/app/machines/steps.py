@@ -236,10 +236,16 @@ class CheckHealth(LockedStep):
     is_steady: bool
     units: tuple[AppUnit, ...] | None = None
     checks_assets: bool = False
+    takes_over: bool = False
 
     def render_change(self, config: Config) -> str:
         return unit_scripts.check_health(
-            config, within_s=self.wait_s, is_steady=self.is_steady, units=self.units, checks_assets=self.checks_assets
+            config,
+            within_s=self.wait_s,
+            is_steady=self.is_steady,
+            units=self.units,
+            checks_assets=self.checks_assets,
+            takes_over=self.takes_over,
         )
 
 

@@ -48,12 +48,16 @@ def check_health(
     since: str = "$(($(date +%s) - 60))",
     checks_assets: bool = False,
     takes_any_answer: bool = False,
+    hands_over: bool = False,
+    takes_over: bool = False,
 ) -> str:
     """Run `health_check.py`, which exits with `UNHEALTHY` unless the application is healthy within `within_s`.
 
     With `is_steady`, the units of an application with workers must also stay up for `_STEADY_S`.  `units` replaces
     those of [app].  `since` is a shell word for the Unix time from which a failed unit's log is printed.
+    A check that `hands_over` does not wait for the rest of that time, and leaves it to one that `takes_over`.
     """
+    handover_file = f"{config.app.instance.deploy_dir}/steady"
     site = site_of(config)
     units = list_app_units(config) if units is None else units
     has_workers = len(units) > 1
@@ -70,5 +74,7 @@ def check_health(
         static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
         static_prefixes=list(config.app.static),
         takes_any_answer=takes_any_answer,
+        hands_over_to=handover_file if hands_over else "",
+        takes_over_from=handover_file if takes_over else "",
     )
     return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(check))]} {since:raw}")

@@ -16,8 +16,9 @@ What happens to a worker in a deploy
      finishes beside it.  An old worker that still runs after an hour is killed.
      A worker finishes *in place* instead, inside its unit, if it is a singleton, if it has two scopes already, or if
      memory is short and no shell wraps it.  Its successor starts only when it has exited, and the deploy warns of that.
-  3. `Switch` then removes this machine's pause markers, and runs `machines/health_check.py`.  A worker that keeps
-     exiting fails the check, and the deploy switches all machines back.
+  3. `Switch` then removes this machine's pause markers, and runs `machines/health_check.py`.  The workers must stay up
+     for 5 s.  Unless one has crashed by then, the machine gets customers as soon as its page answers, and CHECK_WORKERS
+     waits for the rest.  A worker that keeps exiting fails the check, and the deploy switches all machines back.
   4. A rollback, or a deploy that switches back, goes to an older release.  So it pauses each machine but the last
      before its switch, and leaves the markers (`Switch.keeps_paused`).  `ResumeWorkers` removes them at the end.
 

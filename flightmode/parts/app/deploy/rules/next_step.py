@@ -60,6 +60,8 @@ class DeployStepKind(Enum):
     UNDRAIN = auto()
     COMPARE_ERRORS = auto()
     """Compare what the customers of these machines get with what the others get."""
+    CHECK_WORKERS = auto()
+    """Wait until the workers have stayed up long enough since their switch."""
     DRAIN_LEFT_OUT = auto()
     """Drain the machines that were left out, so that they don't return with another release."""
     END = auto()
@@ -104,6 +106,8 @@ class DeployProgress:
     paused: frozenset[str] = frozenset()
     """The machines whose workers this run has paused.  An earlier run may have died within that step."""
     resumed: frozenset[str] = frozenset()
+    steady: frozenset[str] = frozenset()
+    """The switched machines that have had their CHECK_WORKERS."""
     has_drained_left_out: bool = False
     has_copied_static_files: bool = False
     has_checked_release: bool = False
@@ -210,7 +214,8 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
             # Its hold may have paused the workers again.
             return replace(progress, resumed=frozenset())
         case DeployStepKind.SWITCH_ALL:
-            return replace(progress, switched=progress.switched | names, paused=progress.paused - names)
+            progress = replace(progress, paused=progress.paused - names, steady=progress.steady | names)
+            return replace(progress, switched=progress.switched | names)
         case DeployStepKind.UNDRAIN:
             if not is_going_back:
                 # A release may fail only with customers, so it is checked again before the next step.
@@ -218,6 +223,8 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
             return replace(progress, drained=progress.drained - names, undrained=progress.undrained | names)
         case DeployStepKind.COMPARE_ERRORS:
             return replace(progress, has_compared_errors=True)
+        case DeployStepKind.CHECK_WORKERS:
+            return replace(progress, steady=progress.steady | names)
         case DeployStepKind.DRAIN_LEFT_OUT:
             return replace(progress, has_drained_left_out=True)
         case _:
@@ -346,6 +353,9 @@ def _next_forward_step(
     can_compare = bool(waiting) or (len(machines) == 1 and record.is_rollback)
     if inputs.compares_errors and done and can_compare and release != record.good and not progress.has_compared_errors:
         return DeployStep(DeployStepKind.COMPARE_ERRORS, tuple(done), release)
+    unproven = progress.switched - progress.steady
+    if with_workers := tuple(machine.name for machine in machines if machine.has_workers and machine.name in unproven):
+        return DeployStep(DeployStepKind.CHECK_WORKERS, with_workers, release)
     return _next_switch_step(waiting, record, inputs, progress)
 
 

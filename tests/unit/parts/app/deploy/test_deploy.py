@@ -13,7 +13,7 @@ from flightmode.parts.app.deploy import owner_files
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.deploy.restart import restart_drained
 from flightmode.remote.port import RemoteCommandResult
-from tests.unit.parts.app.deploy.two_machines import WITHOUT_ENTRY, Killed, Site
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, WITHOUT_ENTRY, Killed, Site
 
 BUILT = "build ams, build fra, migrate"
 
@@ -50,6 +50,25 @@ async def test_a_release_that_fails_with_customers_is_taken_back(site: Site) -> 
     with pytest.raises(errors.ReleaseUnhealthy, match="migration has run"):
         await site.deploy("b")
     assert site.story.endswith("b ams, undrain ams, drain ams, a ams, undrain ams")
+
+
+@pytest.mark.parametrize("lives", [-1, 8, 9, 10, 11])
+async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
+    monkeypatch: pytest.MonkeyPatch, lives: int
+) -> None:
+    site = Site(monkeypatch, f'{WITH_ENTRY}workers = {{ mail = "send" }}\n')
+    for host in site.hosts.values():
+        host.workers = "installed"
+    await site.deploy("a")
+    site.crashing_workers = "b"
+    site.lives = lives
+    if lives > 0:
+        with pytest.raises(Killed):
+            await site.deploy("b")
+    with pytest.raises(errors.ReleaseUnhealthy, match="keeps exiting"):
+        await site.deploy("b")
+    assert "b fra" not in site.events
+    assert (site.releases, site.drained, site.gaps) == (["a", "a"], set(), 0)
 
 
 @pytest.mark.slow_but_first

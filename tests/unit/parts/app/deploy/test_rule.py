@@ -19,6 +19,8 @@ class World:
 
     broken: set[str] = field(default_factory=set)
     """Each is "RELEASE@MACHINE"."""
+    crashing: str = ""
+    """The "RELEASE@MACHINE" whose worker exits only after the switch has ended."""
     names: tuple[str, ...] = ("ams", "fra", "ber")
     record: DeployRecord = field(default_factory=lambda: DeployRecord(history=("0", "a")))
     migrations: int = 0
@@ -111,6 +113,9 @@ class World:
             self._change(name, has_passed=not problem, is_paused=bool(problem))
         elif step.kind in (DeployStepKind.PAUSE, DeployStepKind.RESUME):
             self._change(name, is_paused=step.kind is DeployStepKind.PAUSE)
+        elif step.kind is DeployStepKind.CHECK_WORKERS:
+            assert name not in self.record.drained
+            return "exits" if f"{machine.current}@{name}" == self.crashing else ""
         checks = (DeployStepKind.CHECK_HEALTH, DeployStepKind.SWITCH, DeployStepKind.SWITCH_ALL)
         return problem if step.kind in checks else ""
 
@@ -144,6 +149,13 @@ def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> 
         assert all(each.has_passed for each in world.machines.values())
         assert world.record.history == (("0", "a") if fails else ("0", "a", "b"))
         assert (world.migrations, world.record.drains, world.record.target) == (1, (), "")
+
+
+@pytest.mark.parametrize(("name", "furthest"), [("ams", "baa"), ("fra", "bba"), ("ber", "bbb")])
+def test_a_worker_that_crashes_after_the_undrain_takes_the_deploy_no_further(name: str, furthest: str) -> None:
+    world = World(crashing=f"b@{name}")
+    assert max(world.releases for _ in world.run("b")) == furthest
+    assert (world.releases, world.failed, world.record.drains, world.paused) == ("aaa", True, (), [])
 
 
 def test_an_interrupted_deploy_can_be_rolled_back_or_replaced() -> None:

@@ -183,10 +183,12 @@ class Host:
             site.happened(f"{text or 'stop'} {self.name}")
             if self.is_up and "/hold end" in command:
                 self._change_hold("end")
-        if self.is_up and '"checks_assets": true' in command:
+        awaits_workers = '"steady_s": 5.0' in command and '"hands_over_to": ""' in command
+        is_up = self.is_up and not (awaits_workers and self.current == site.crashing_workers)
+        if is_up and '"checks_assets": true' in command:
             sentences = site.unserved.get(self.current, ())
             return RemoteCommandResult(0, "".join(f"{UNSERVED}{sentence}\n" for sentence in sentences), "")
-        is_sick = "def wait_until_healthy(" in command and not self.is_up
+        is_sick = "def wait_until_healthy(" in command and not is_up
         return RemoteCommandResult(UNHEALTHY, "it keeps exiting\nImportError", "") if is_sick else OK
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
@@ -206,6 +208,8 @@ class Site:
         self.broken = set[str]()
         """Releases, machines, "RELEASE@MACHINE", "entry@MACHINE", "build", "app.build" or "migrate"."""
         self.breaks_with_customers = self.silent = self.deaf = ""
+        self.crashing_workers: str | None = None
+        """A release whose workers exit a few seconds after their start."""
         self.facts = dict[str, object]()
         """The answer of each built release."""
         self.facts_of = dict[str, dict[str, object]]()

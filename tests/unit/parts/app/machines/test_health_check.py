@@ -10,6 +10,7 @@ from dataclasses import asdict, replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -81,6 +82,38 @@ def test_a_worker_that_keeps_exiting_fails_it(check: AppHealthCheck, monkeypatch
     monkeypatch.setattr(health_check, "_read_unit_state", state_of)
     monkeypatch.setattr(health_check, "_POLL_S", 0)
     assert wait_until_healthy(replace(check, steady_s=NEVER_S)) == ("mail keeps exiting", "mail")
+
+
+@pytest.mark.parametrize(
+    ("exits_s", "switch_ends_s", "watch_ends_s"),
+    [([], 1, 5), ([2], 1, 8), ([4], 1, 9), ([0.5], 5.5, 7.5), ([4, 8], 1, None)],
+)
+def test_a_later_check_waits_only_for_the_rest_of_the_steady_time(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    exits_s: list[float],
+    switch_ends_s: float,
+    watch_ends_s: float | None,
+) -> None:
+    """The page answers after one second, and the later check begins two seconds after the switch."""
+    clock = SimpleNamespace(now_s=0.0)
+    clock.monotonic = lambda: clock.now_s
+    clock.sleep = lambda _: setattr(clock, "now_s", clock.now_s + 0.5)
+
+    def read_state(_: str) -> dict[str, str]:
+        exits = str(sum(at_s <= clock.now_s for at_s in exits_s))
+        return RUNS | {"MainPID": exits, "NRestarts": exits}
+
+    monkeypatch.setattr(health_check, "time", clock)
+    monkeypatch.setattr(health_check, "_read_unit_state", read_state)
+    monkeypatch.setattr(health_check, "_find_health_problem", lambda *_: ("starts" * (clock.now_s < 1), ""))
+    check = AppHealthCheck(8000, "shop", "/", None, ["mail"], within_s=60, steady_s=5)
+    file = str(tmp_path / "steady")
+    assert wait_until_healthy(replace(check, hands_over_to=file)) == ("", "")
+    assert clock.now_s == switch_ends_s
+    clock.now_s += 2
+    problem, _ = wait_until_healthy(replace(check, takes_over_from=file))
+    assert (None if problem else clock.now_s) == watch_ends_s
 
 
 def test_a_worker_may_wait_only_for_a_lease_that_another_machine_has(
