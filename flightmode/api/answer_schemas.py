@@ -91,6 +91,7 @@ _PUBLIC_NAMES: Final[dict[type, str]] = {
 """Generated clients rely on these names."""
 _NOT_REQUIRED: Final[dict[type, tuple[str, ...]]] = {
     StatusNode: ("only_here", "kept_ahead", "old_data", "has_room_for_copy", "round_trips_ms"),
+    StatusAppMachine: ("tasks",),
     Status: ("entry", "app", "major_upgrade", "witness_wal"),
     MachineReadings: ("lacks_landlock",),
     ReportedReadings: ("dates", "app_updates"),

@@ -76,7 +76,8 @@ class Alerts(Section):
         "`flightmode first-aid` and the deputy's button always work.",
     )
     rollback: Literal["in-flight", "always", "never"] = Field(
-        default="always", description="When a release of [app] that gives customers server errors goes back by itself."
+        default="always",
+        description="When a release of [app] with server errors, slow pages or failing tasks goes back by itself.",
     )
     domain_registries: str = Field(
         default="https://data.iana.org/rdap/dns.json",

@@ -1,11 +1,11 @@
-"""The kinds of findings about a release that gives customers errors: FM875 to FM878."""
+"""The kinds of findings about a release that does harm: FM875 to FM878."""
 
 from flightmode.health.finding import Level
 from flightmode.health.finding_codes import Shortfall
 
 
 class ReleaseHurts(Shortfall):
-    """Since a deploy, customers get clearly more server errors than before it."""
+    """Since a deploy, pages fail or are slow, or tasks fail, clearly more than before it."""
 
     code = "FM875"
     hint = "flightmode rollback"
@@ -14,14 +14,14 @@ class ReleaseHurts(Shortfall):
 
 
 class ReleaseWentBack(Shortfall):
-    """A release caused server errors, so the cluster rolled back to the previous one."""
+    """A release caused server errors, slow pages or failing tasks, so the cluster rolled back to the previous one."""
 
     code = "FM876"
     hint = "flightmode explain FM876"
 
 
 class GoingBackFailed(Shortfall):
-    """Customers got server errors after a deploy, and trying the previous release did not help."""
+    """Pages or tasks got worse after a deploy, and trying the previous release did not help."""
 
     code = "FM877"
     hint = "flightmode explain FM877"

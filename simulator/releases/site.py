@@ -1,5 +1,6 @@
 """A site's customers, applications and entries.  Only HAProxy is modelled: the controllers' memory is the real one."""
 
+from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
@@ -7,7 +8,7 @@ from typing import Final
 
 from flightmode.model.web.entry import EntryMachine, EntryReport, EntrySite
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
-from flightmode.model.web.page_answers import CLIENT_GROUPS
+from flightmode.model.web.page_answers import CLIENT_GROUPS, DURATIONS_MS
 from flightmode.parts.entry.haproxy.rules.answer_counts import AnswerKey
 from flightmode.parts.entry.haproxy.rules.answer_history import AnswerHistory
 
@@ -16,6 +17,7 @@ NEW: Final = "new"
 BUSIEST: Final = 1
 BOT: Final = -1
 _EXPIRES_S: Final = 20.0
+_NO_ANSWERS: Final = (0,) * (2 + len(DURATIONS_MS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,13 +58,15 @@ class Site:
         self.releases = dict.fromkeys(self.machines, OLD)
         self.drained = ""
         self.now_s = 0.0
+        self.takes_ms: Callable[[Request], float] = lambda _: 0.0
+        self.is_in_maintenance = False
         self._shape = shape
         self._random = random
         self._fails = fails
         self._bot = bot
         self._site = EntrySite(("shop.example",), tuple(EntryMachine(name, name, ()) for name in self.machines))
         self._histories = {name: AnswerHistory(name) for name in self.machines}
-        self._tables: dict[str, dict[AnswerKey, tuple[int, int]]] = {name: {} for name in self.machines}
+        self._tables: dict[str, dict[AnswerKey, tuple[int, ...]]] = {name: {} for name in self.machines}
         self._used_s: dict[tuple[str, AnswerKey], float] = {}
         self._groups = {client: random.randrange(CLIENT_GROUPS) for client in range(BOT, shape.clients)}
         self._pages = range(BUSIEST, BUSIEST + shape.pages)
@@ -87,13 +91,15 @@ class Site:
     def _serve(self, page: int, client: int, count: int) -> None:
         entry = self.machines[-1 if self._shape.is_floating else client % len(self.machines)]
         machine = next((name for name in (entry, *self.machines) if name != self.drained), None)
-        if machine is None:
+        if machine is None or self.is_in_maintenance:
             return
         request = Request(page, client, self.releases[machine], machine, self.now_s)
         has_failed = self._fails(request) or (client != BOT and self._random.random() < self._shape.stray_errors)
         key = AnswerKey(machine, page, self._groups[client])
-        good, errors = self._tables[entry].get(key, (0, 0))
-        self._tables[entry][key] = (good, errors + count) if has_failed else (good + count, errors)
+        counters = list(self._tables[entry].get(key, _NO_ANSWERS))
+        for index in (1,) if has_failed else (0, *range(2, 2 + bisect_right(DURATIONS_MS, self.takes_ms(request)))):
+            counters[index] += count
+        self._tables[entry][key] = tuple(counters)
         self._used_s[entry, key] = self.now_s
 
     def _report(self) -> EntryOverview:

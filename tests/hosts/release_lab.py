@@ -39,7 +39,7 @@ APPS = ("fra", "web")
 WORKERS = ("mail", "reports")
 PATIENCE_S = 180.0
 
-SITE = f"""import os, psycopg
+SITE = f"""import os, time, psycopg
 from release import COLUMN, NAME, BREAKS
 
 def application(environ, start_response):
@@ -48,8 +48,13 @@ def application(environ, start_response):
     if path == "/products":
         if BREAKS == "at once" or (BREAKS == "later" and is_late):
             raise RuntimeError("this release is broken")
+        if BREAKS == "speed":
+            time.sleep(0.9)
         with psycopg.connect(os.environ["DATABASE_URL"]) as database:
             database.execute(f"SELECT {{COLUMN}} FROM products")
+    if path == "/enqueue":
+        from tasks import work
+        work.apply_async(["receipt"], queue="mail")
     if path == "/never-worked" or (path == "/pay" and os.path.exists("{HOME}/provider-is-down")):
         status = "500 Internal Server Error"
     start_response(status, [])
@@ -70,11 +75,14 @@ with open("{HOME}/job.log", "a") as log:
     print(NAME, file=log)
 """
 TASKS = f"""import os, time, celery
+from release import BREAKS
 
 app = celery.Celery("tasks", broker=os.environ["QUEUE_URL"])
 
 @app.task
 def work(name):
+    if BREAKS == "tasks":
+        raise RuntimeError("each task fails")
     open(f"{HOME}/{{name}}.begun", "w").close()
     while name == "long" and not os.path.exists("{HOME}/long-may-end"):
         time.sleep(0.2)
@@ -268,15 +276,15 @@ class ReleaseLab:
         until_blocking(lambda: not self.list_failures(time.monotonic() - 65), "a minute without errors", PATIENCE_S)
 
     @contextmanager
-    def customers(self) -> Iterator[None]:
-        """At each entry, 40 customers make about five requests a second, and a bot asks for a broken page."""
+    def customers(self, pages: tuple[str, ...] = _PAGES) -> Iterator[None]:
+        """At each entry, 40 customers make up to five requests a second, and a bot asks for a broken page."""
         stop = threading.Event()
 
         def keep_visiting(machine: str) -> None:
             for number in itertools.count():
                 if stop.wait(0.15):
                     return
-                self.visits.append(self.visit(machine, _PAGES[number % len(_PAGES)], 1 + number % 41))
+                self.visits.append(self.visit(machine, pages[number % len(pages)], 1 + number % 41))
                 if number % 2:
                     self.visit(machine, "/never-worked", 250)
 

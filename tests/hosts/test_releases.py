@@ -1,6 +1,6 @@
 """The cluster carries out releases, and takes a bad one back, while customers use the site.
 
-This is one long test.  It begins with the last release, and each step starts from the state
+The first test is long.  It begins with the last release, and each step starts from the state
 that the previous step left.  It asserts outcomes, and prints the times.
 """
 
@@ -43,6 +43,7 @@ RESTED_S = IDLE_S + 10
 FINDING_S = 15.0
 """The findings come from a copy of the releases' record, which an agent reads every 5 s."""
 MEMORY_NOISE = 0.02
+GONE_WITHIN_S = 180.0
 SAMPLE_DELAYS_S = (0, 7, 14, 21, 28)
 STALL = """from tasks import app, work
 assert len(app.control.cancel_consumer("mail", reply=True, limit=4, timeout=60)) == 4
@@ -177,6 +178,11 @@ def wait_for_trial(lab: ReleaseLab, since_wall_s: float) -> OrderOutcome:
     trial = until_blocking(find_trial, "the trial has ended", PATIENCE_S)
     print(f"the trial has ended after {trial.wall_s - since_wall_s:.0f} s: {trial.seen}")
     return trial
+
+
+def find_rollback(lab: ReleaseLab) -> OrderOutcome | None:
+    trials = (outcome for outcome in lab.read_record().outcomes if outcome.order.request.kind is OrderKind.TRIAL)
+    return next((trial for trial in trials if trial.result is not None), None)
 
 
 def a_release_that_breaks_later_goes_back(lab: ReleaseLab) -> None:
@@ -350,3 +356,24 @@ def test_the_cluster_carries_out_releases_and_takes_a_bad_one_back() -> None:
             a_deputy_restarts_and_goes_back_once(lab)
             a_deputy_can_do_no_more(lab)
             a_rollback_without_the_nodes_is_accepted(lab)
+
+
+@pytest.mark.parametrize(("breaks", "symptom"), [("speed", "took over"), ("tasks", "the task tasks.work failed")])
+def test_a_slow_release_and_one_whose_tasks_fail_are_gone_within_three_minutes(breaks: str, symptom: str) -> None:
+    has_tasks = breaks == "tasks"
+    with founder() as me, (lab := ReleaseLab(me)).outside_services() as storage:
+        lab.describe(me, storage)
+        me.does("provision", within_s=900.0)
+        lab.deploy("good", celery=has_tasks)
+        with lab.customers(("/enqueue", "/about", "/about", "/about") if has_tasks else ("/products", "/about")):
+            until_blocking(lambda: len(lab.visits) > 200, "the pages' usual speed is known", PATIENCE_S)
+            lab.deploy("bad", breaks=breaks, celery=has_tasks)
+            deployed_s = time.monotonic()
+            trial = until_blocking(lambda: find_rollback(lab), "a trial has succeeded", 2 * GONE_WITHIN_S)
+        print(*(f"{outcome.order.request.reason}: {outcome.seen}" for outcome in lab.read_record().outcomes), sep="\n")
+        last_bad_s = max(visit.at_s for visit in lab.visits if visit.release == "bad")
+        print(f"customers last got the release {last_bad_s - deployed_s:.0f} s after its deploy")
+        assert symptom in trial.order.request.reason
+        assert lab.list_running() == {"good"}
+        assert last_bad_s - deployed_s < GONE_WITHIN_S
+        me.until(lambda status: ReleaseWentBack.code in json.dumps(status), "the rollback is a finding", FINDING_S)

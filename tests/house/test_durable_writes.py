@@ -17,6 +17,7 @@ RENAME = re.compile(r"\.rename(?<!durable_write\.rename)\((?!\))")
 
 EXCEPTIONS = {
     "in memory: /proc, /run, a pipe or a memfd": {
+        "machine/count_tasks.py": 2,
         "machine/home_scan.py": 2,
         "machine/layer_scan.py": 2,
         "parts/app/machines/health_check.py": 1,

@@ -1,5 +1,7 @@
 """Real entries count what each machine's application answers to customers."""
 
+import asyncio
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -7,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.model.web.page_answers import PageAnswers
+from flightmode.model.web.page_answers import DURATIONS_MS, PageAnswers
 from tests.integration.entry_bed import Bed, bed_of, controller_of
+from tests.wait import until
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -88,3 +91,20 @@ async def test_clients_are_told_apart_across_a_reload_and_a_restart(tmp_path: Pa
         assert await count_answers(bed, one) == {}
         await bed.ask(one)
         assert await count_answers(bed, one) == {f"{one} good": 1}
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_a_good_answer_counts_for_each_duration_that_it_has_reached(tmp_path: Path, method: str) -> None:
+    async with bed_of(tmp_path, 1) as bed:
+        (one,) = bed.apps
+        await bed.until_up(one, one)
+        began_s = time.monotonic()
+        answer = asyncio.create_task(bed.ask(one, "/wait", method))
+        await until(lambda: bed.apps[one].waiting, "the application has the request")
+        asyncio.get_running_loop().call_later(0.45, bed.apps[one].release.set)
+        assert (await answer).status == 200
+        took_ms = 1000 * (time.monotonic() - began_s)
+        (page,) = await read_pages(bed, one)
+        slow = page.machines[0].minute.slow
+        assert 3 <= len(slow.counts) <= sum(duration_ms <= took_ms for duration_ms in DURATIONS_MS)
+        assert (set(slow.counts), set(slow.slices)) == ({1}, {1})

@@ -2,7 +2,9 @@
 
 import pytest
 
+from simulator.releases.noise import BAD, NOISE, Trouble
 from simulator.releases.run import BAD_RELEASES, QUIET_COLUMNS, Case, Outcome, Run, is_right_end
+from simulator.releases.watched_run import WatchedRun
 
 _TRIED = (Case.THIRD_PARTY, Case.DROPPED_COLUMN, Case.DROPPED_AT_ONCE)
 _GOOD = [case for case in Case if case not in (*BAD_RELEASES, *QUIET_COLUMNS, *_TRIED)]
@@ -42,3 +44,19 @@ def test_a_trial_on_a_small_site_waits_for_the_page_that_the_old_code_breaks(see
 def test_a_good_deploy_waits_two_seconds_and_on_a_quiet_site_not_at_all() -> None:
     assert min(outcome.deploy_delay_s for outcome in play(Case.NOTHING) if outcome.deploy_delay_s) == 2.0
     assert {outcome.deploy_delay_s for outcome in play(Case.QUIET_NIGHT)} == {0.0}
+
+
+@pytest.mark.parametrize("trouble", BAD, ids=lambda trouble: trouble.name)
+def test_a_slow_release_and_one_whose_tasks_fail_are_gone_within_three_minutes(trouble: Trouble) -> None:
+    outcomes = [WatchedRun(trouble, seed).play(watch_s=180.0) for seed in range(4)]
+    assert [outcome for outcome in outcomes if outcome.gone_s is None or outcome.gone_s > 180] == []
+
+
+@pytest.mark.parametrize("seed", [1, 18])
+def test_a_busy_neighbour_is_no_proof_that_the_previous_release_is_faster(seed: int) -> None:
+    assert WatchedRun(Trouble.EVERYTHING, seed).play(watch_s=300.0).gone_s is None
+
+
+@pytest.mark.parametrize("trouble", NOISE, ids=lambda trouble: trouble.name)
+def test_noise_does_not_roll_back_a_good_release(trouble: Trouble) -> None:
+    assert [seed for seed in range(2) if WatchedRun(trouble, seed).play(watch_s=300.0).gone_s is not None] == []

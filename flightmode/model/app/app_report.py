@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.model.app import app_paths
+from flightmode.model.app.task_counts import TaskReport
 
 SCRIPT: Final = f"{app_paths.DIRECTORY}/worker"
 """Records each exit of a worker, and holds back a worker that runs once."""
@@ -154,6 +155,8 @@ class AppReport:
     """Whether its workers and jobs wait, because it has booted and may lack the wanted release."""
     layers: LayersReport | None = None
     """None: there is no recent scan, as on a machine that runs no image."""
+    tasks: TaskReport | None = None
+    """None: they are not counted, because the last switch is long ago, or there are no workers."""
 
 
 def remove_beat_schedule(command: str) -> str:

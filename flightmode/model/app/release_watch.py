@@ -1,6 +1,7 @@
-"""The time after a deploy, in which customers' errors may take the release back."""
+"""The time after a deploy, in which errors, slow pages or failing tasks may take the release back."""
 
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Final
 
 WATCH_S: Final = 1800.0
@@ -14,6 +15,32 @@ class PageBaseline:
     good: int = 0
     """Its good answers in the last minute."""
     error_share: float = 0.0
+    slow_ms: int = 0
+    """An answer that takes this long is slow for this page.  0: its speed is not judged."""
+    slow_share: float = 0.0
+
+
+class Symptom(StrEnum):
+    """A way in which a release can be bad."""
+
+    ERRORS = "errors"
+    SLOW_PAGES = "slow-pages"
+    FAILED_TASKS = "failed-tasks"
+
+
+@dataclass(frozen=True, slots=True)
+class Suspicion:
+    """What a trial must show to be better with the previous release."""
+
+    symptom: Symptom
+    reason: str
+    pages: tuple[int, ...] = ()
+    """The slow ones."""
+    tasks: tuple[str, ...] = ()
+    failures_per_minute: float = 0.0
+    """Of those tasks."""
+    is_repeated: bool = False
+    """Whether it has ended in a first trial, and has come back with the release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +49,8 @@ class TrialVerdict:
 
     is_better: bool
     seen: str
+    needs_repeat: bool = False
+    """Whether they did, but perhaps only because another cause has passed.  Then `is_better` is false."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +61,17 @@ class ReleaseWatch:
     previous: str
     began_wall_s: float
     has_tried: bool = False
-    """Whether the release has had its one trial."""
+    """Whether a trial is open, or was the last.  Only one for slow pages or tasks may be followed by another."""
     baseline: tuple[PageBaseline, ...] = ()
     verdict: TrialVerdict | None = None
     """What the trial has found.  It stands, whatever interrupts the trial afterwards."""
+    suspicion: Suspicion | None = None
+    """That of the open trial, or of the last.  None in a trial means errors."""
+    tried_symptoms: tuple[Symptom, ...] = ()
+    awaits_repeat: bool = False
+    """Whether the last trial's verdict needs a repeat."""
+    started_wall_s: float = 0.0
+    """When the last order that restarts the application has ended."""
 
 
 def is_watched(watch: ReleaseWatch | None, wall_s: float) -> bool:

@@ -8,14 +8,19 @@ import math
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final
 
+from flightmode.model.app.task_counts import TaskReport
 from flightmode.model.cluster.old_sentences import resolve_term_cause
 from flightmode.model.cluster.term_cause import TermCause
 from flightmode.model.monitoring.finding import Finding
 from flightmode.model.postgres.replaced_dir import ReplacedDir
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
 
-OPTIONAL_KEYS: Final = frozenset({"release", "processes", "updates_due", "backups", "backups_unknown", "mute"})
-"""The keys of `FullStatus`.  A key that 0.3.0 does not send would belong here too."""
+OPTIONAL_KEYS: Final = frozenset(
+    {"release", "processes", "updates_due", "backups", "backups_unknown", "mute"}
+    | {"tasks", "counted_s", "succeeded", "failed", "failed_slices", "fails_remotely"}
+    | {"earlier_failed", "worked_earlier", "has_worked"}
+)
+"""The keys of `FullStatus`, and those that 0.3.0 does not send."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,6 +201,8 @@ class StatusAppMachine:
     """Empty before the first deploy."""
     local_files: int | None
     """How many files in the application's home look like data; null: unknown."""
+    tasks: TaskReport | None = None
+    """The tasks that its workers have logged; null: they are counted only for ten minutes after a switch."""
 
 
 @dataclass(frozen=True, slots=True)

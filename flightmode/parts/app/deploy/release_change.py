@@ -97,13 +97,14 @@ class ReleaseChange:
             raise NoEarlierRelease(text, hint="flightmode status", changed_nothing=True)
         return release
 
-    async def roll_back(self, release: str, judge: Judge | None = None) -> DeployResult:
-        """Give all machines an earlier release."""
+    async def roll_back(self, release: str, judge: Judge | None = None, *, judges_all: bool = False) -> DeployResult:
+        """Give all machines an earlier release.  With `judges_all`, the judge is asked again after the last one."""
         self.machines.report(Caution(f"Going back to {release}. This undoes no migration."))
-        return await self._run(DeployRollout(self.machines, self.traffic, judge=judge), release, is_rollback=True)
+        rollout = DeployRollout(self.machines, self.traffic, judge=judge)
+        return await self._run(rollout, release, is_rollback=True, judges_all=judges_all)
 
     async def _run(
-        self, rollout: DeployRollout, release: str, *, is_rollback: bool, pauses: bool = False
+        self, rollout: DeployRollout, release: str, *, is_rollback: bool, pauses: bool = False, judges_all: bool = False
     ) -> DeployResult:
         machines = self.machines
         before = machines.record
@@ -124,6 +125,7 @@ class ReleaseChange:
             checks_release=True,
             compares_errors=rollout.judge is not None,
             pauses=pauses,
+            compares_all=judges_all,
         )
         async with report_deploy_events(self.cluster_dir, "rollback" if is_rollback else "deploy", release):
             await rollout.roll_out(release, inputs, is_rollback=is_rollback)

@@ -18,6 +18,7 @@ import time
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from html.parser import HTMLParser
+from itertools import takewhile
 from pathlib import Path
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
@@ -37,6 +38,12 @@ _PAGE_BYTES = 2**20
 _POLL_S = 0.2
 _ANSWER_S = 5.0
 _LOG_LINES = 40
+_LINES_AFTER_CAUSE = 10
+_ACCESS_LINE = re.compile(r'"[A-Z]+ /\S*(?: HTTP/[\d.]+)?" \d{3}\b|\bHTTP [A-Z]+ /\S* \d{3}\b|\bmethod=[A-Z]+ path=')
+_TRACEBACK = "Traceback (most recent call last):"
+_EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(?::|$)")
+_CONSEQUENCE = re.compile(r"gunicorn\.errors\.HaltServer|SystemExit|KeyboardInterrupt|asyncio\.[\w.]*CancelledError")
+"""The exceptions with which a server merely stops, after the one that says why."""
 _REDIRECTS = 8
 _CRASHES = 2
 """After this many crashes, the check fails at once.  A single one may come from a failover."""
@@ -108,7 +115,30 @@ def _print_log(unit: str, since: str) -> None:
     with suppress(subprocess.CalledProcessError):
         # With --since, the option -n of Debian 12's journalctl keeps the first lines.
         log = _read_command_output("journalctl", "--quiet", "--output=cat", f"--since=@{since}", "-u", unit)
-        print("\n".join(log.splitlines()[-_LOG_LINES:]))
+        print("\n".join(excerpt_log(log)))
+
+
+def excerpt_log(log: str) -> list[str]:
+    """Return the last exception, and then its traceback.  Without one, return the last lines.
+
+    The access log is left out.  The check's own requests fill it, and would push the cause out of view.
+    """
+    lines = [line for line in log.splitlines() if not _ACCESS_LINE.search(line)]
+    cause = None
+    start = None
+    for number, line in enumerate(lines):
+        if line.endswith(_TRACEBACK):
+            start = number if start is None else start
+        elif start is not None and _EXCEPTION.match(line):
+            cause = cause if _CONSEQUENCE.match(line) else (start, number)
+            start = None
+    if cause is None:
+        return lines[-_LOG_LINES:]
+    first, last = cause
+    # The line before a traceback often names the request, and a message may have several lines.
+    following = takewhile(lambda line: not line.endswith(_TRACEBACK), lines[last + 1 : last + 1 + _LINES_AFTER_CAUSE])
+    excerpt = [*lines[max(0, first - 1) : last + 1], *following]
+    return [f"Cause: {lines[last]}", *excerpt[-_LOG_LINES:]]
 
 
 def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:

@@ -37,6 +37,8 @@ Watching
   - Crashes: systemd restarts a worker after any exit, and `worker_exit_lease.sh` records the exit.  The proxy calls
     `AppWatcher.read_report`, and sends the result to the nodes.  There, `check_workers` turns it into findings.
   - Stalls: a timer runs `guard_workers` every minute.  It restarts a worker that is idle while a task waits for it.
+  - Failed tasks: for ten minutes after a switch, a unit runs `machine/count_tasks.py` on the workers' log.  The proxy
+    sends the counts to the nodes, and `deploy/rules/task_comparison.py` judges the release by them.
   - A hung web server: the proxy's `WebServerGuard` has it restarted if it answers nothing beside a healthy database.
   - The containers' files: a timer runs `machine/layer_scan.py`, and `check_layers` turns its result into findings.
 
@@ -48,6 +50,7 @@ The stored state (`model/app/app_report.py` has the names)
     UNIT/running                 the singleton runs on this machine
   /run/flightmode-leases/        the proxy's files: each singleton's deadline, `boot.hold`, and `web.restart`
   /run/flightmode-stall-guard/   each worker's `StallHistory`, and the report for the proxy
+  /run/flightmode-task-counts/   the counts of the last minute's tasks
   The table flightmode.leases has a row for each singleton.  Nothing else outlasts a boot.
 
 After a crash or a boot

@@ -13,11 +13,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from flightmode.model.app import app_paths, app_report
+from flightmode.model.app import app_paths, app_report, task_counts
 from flightmode.model.app.app_report import AppReport, LayersReport, LocalFiles, StallState
 from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
 from flightmode.parts.app.workers.rules.hung_web_server import RESTART_REPORTED_S
 from flightmode.parts.app.workers.rules.layers import UNTRUSTED_JSON_FAULTS, parse_layer_scan, parse_local_files
+from flightmode.parts.app.workers.rules.task_results import parse_task_result
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 
@@ -93,10 +94,14 @@ class AppWatcher:
             workers.append(replace(assess_worker(facts, now_s), stall=stall, stalled_queue=queue))
         restarted_s = self.read_web_restart_s()
         was_web_restarted = restarted_s is not None and now_s - restarted_s < RESTART_REPORTED_S
-        files = self._read_file_scan(now_s)
-        layers = self._read_layer_scan(now_s)
         return AppReport(
-            release, tuple(workers), files, was_web_restarted=was_web_restarted, is_held=is_held, layers=layers
+            release,
+            tuple(workers),
+            self._read_file_scan(now_s),
+            was_web_restarted=was_web_restarted,
+            is_held=is_held,
+            layers=self._read_layer_scan(now_s),
+            tasks=self._read_task_counts(release, now_s),
         )
 
     def _find_oldest_processes(self) -> dict[str, tuple[int, bytes]]:
@@ -126,6 +131,16 @@ class AppWatcher:
             return stalls if now_s - report["at_s"] < _STALLS_MAX_AGE_S else {}
         except OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
             return {}
+
+    def _read_task_counts(self, release: str, now_s: float) -> task_counts.TaskReport | None:
+        current = self._resolve_path(app_paths.CURRENT)
+        try:
+            text = _read_untrusted(self._resolve_path(task_counts.RESULT))
+            report = parse_task_result(text, current.lstat().st_mtime, now_s)
+            # A switch since the start of this report must not give one release the counts of another.
+            return report if current.readlink().name == release else None
+        except OSError:
+            return None
 
     def _read_file_scan(self, now_s: float) -> LocalFiles | None:
         try:

@@ -55,6 +55,7 @@ def _describe_machine(machine: AppMachine, expected_workers: tuple[str, ...]) ->
         release=(report and report.release) or None,
         workers=tuple(workers.values()) if report is None or report.release else (),
         local_files=None if not files or (files.is_partial and not files.count) else files.count,
+        tasks=report.tasks if report else None,
     )
 
 

@@ -8,6 +8,7 @@ import structlog
 
 from flightmode.config import Config
 from flightmode.health.reported_facts import DependenciesReport, DependencyState
+from flightmode.model.app.release_watch import Suspicion
 from flightmode.model.app.releases import ReleasesRecord
 from flightmode.model.cluster.audit_log import AuditEntry
 from flightmode.model.monitoring.status import Status
@@ -46,8 +47,8 @@ class ReleaseChecksDuty:
             await self.records.replace(before, with_minute)
             return
         with_catch_up = _advance_catch_up(before.value, status, context)
-        trial_reason = await self._find_trial_reason(before.value, status, context)
-        if with_catch_up == before.value and not trial_reason:
+        suspicion = await self._find_suspicion(before.value, status, context)
+        if with_catch_up == before.value and suspicion is None:
             return
 
         activity, activity_unchanged = await read_cluster_activity(
@@ -56,9 +57,9 @@ class ReleaseChecksDuty:
         if activity.has_drill or activity.has_major_upgrade or activity.has_command:
             return
         after = with_catch_up
-        if trial_reason and self._may_roll_back(activity):
+        if suspicion and self._may_roll_back(activity):
             order_id = uuid.uuid4().hex
-            after = open_trial(before.value, trial_reason, order_id=order_id, by=context.me, wall_s=context.wall_s)
+            after = open_trial(before.value, suspicion, order_id=order_id, by=context.me, wall_s=context.wall_s)
         if after == before.value:
             return
 
@@ -67,19 +68,19 @@ class ReleaseChecksDuty:
         if await self.records.replace(before, after, audit_entry, activity_unchanged) and order is not None:
             _log.info("gave an order", order=order.request.id, kind=order.request.kind, why=order.request.reason)
 
-    async def _find_trial_reason(self, record: ReleasesRecord, status: Status, context: DutyContext) -> str:
+    async def _find_suspicion(self, record: ReleasesRecord, status: Status, context: DutyContext) -> Suspicion | None:
         # Only an entry counts what customers get.
         if not self.config.entry.domains or not may_have_trial(record, context.wall_s):
-            return ""
+            return None
         # Imported here, because they are needed only after a deploy.
         from flightmode.model.web.entry_overview import PATH, EntryOverview
-        from flightmode.parts.app.deploy.rules.release_comparison import find_trial_reason
+        from flightmode.parts.app.deploy.rules.suspicions import find_suspicion
 
         answer = await self.ask(PATH)
         if answer is None:
-            return ""
+            return None
         overview = codec.from_data(EntryOverview, answer)
-        return find_trial_reason(record.watch, overview, status, context.wall_s, await _read_dependencies(context))
+        return find_suspicion(record.watch, overview, status, context.wall_s, await _read_dependencies(context))
 
     async def _count_minute(self, record: ReleasesRecord, status: Status, context: DutyContext) -> ReleasesRecord:
         """Return the record with the entries' last minute added to the previous release's watch, if that is due."""

@@ -22,7 +22,7 @@ from flightmode.errors import (
     NoEarlierRelease,
     ReleaseUnhealthy,
 )
-from flightmode.model.app.release_watch import ReleaseWatch, TrialVerdict
+from flightmode.model.app.release_watch import ReleaseWatch, Symptom, TrialVerdict
 from flightmode.model.app.releases import WEB_SERVER, DeployResult, OrderKind, OrderRequest
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient
@@ -267,7 +267,10 @@ class Conductor:
         return await change.roll_back(release)
 
     async def _run_trial(self, change: ReleaseChange) -> DeployResult:
-        """Give one machine the previous release.  The others follow only if its customers do better."""
+        """Give one machine the previous release.  The others follow only if its customers do better.
+
+        Its workers run only when all machines have it.  So a trial for tasks is judged after the last machine.
+        """
         watch = self.session.record.watch
         cluster = change.traffic.cluster
         if watch is None or cluster is None or change.machines.record.good not in (watch.release, watch.previous):
@@ -278,12 +281,16 @@ class Conductor:
         judge = CustomerJudge(cluster, self.session.report, before)
 
         async def find_objection(changed: Sequence[str], others: Sequence[str]) -> str:
-            verdict = watch.verdict or await judge.judge_trial(changed, others)
+            verdict = watch.verdict or await judge.judge_trial(changed, others, watch)
+            if verdict is None:
+                return ""
             self.session.seen = verdict.seen
             await self.session.update(lambda record: replace(record, watch=replace(watch, verdict=verdict)))
             return "" if verdict.is_better else verdict.seen
 
-        return await change.roll_back(change.choose_rollback_release(watch.previous), find_objection)
+        release = change.choose_rollback_release(watch.previous)
+        is_for_tasks = watch.suspicion is not None and watch.suspicion.symptom is Symptom.FAILED_TASKS
+        return await change.roll_back(release, find_objection, judges_all=is_for_tasks)
 
     def _apply_earlier_verdict(self, watch: ReleaseWatch, verdict: TrialVerdict, machines: DeployMachines) -> None:
         """Raise ReleaseUnhealthy if an interrupted trial has rejected the previous release, and has already left it."""

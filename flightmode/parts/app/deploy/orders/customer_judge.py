@@ -1,19 +1,24 @@
-"""Polls the entries just after a machine has switched, until `../rules/release_comparison.py` has a verdict."""
+"""Polls the nodes just after a machine has switched, until the comparisons of `../rules/` have a verdict."""
 
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from flightmode.errors import FlightmodeError
-from flightmode.model.app.release_watch import TrialVerdict
+from flightmode.model.app.release_watch import ReleaseWatch, Symptom, TrialVerdict
+from flightmode.model.monitoring.status import Status
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient, fetch_freshest_status
 from flightmode.operations.local.progress_events import Caution, Report
 from flightmode.parts.app.deploy.rules.release_comparison import SwitchObservation, is_database_well
+from flightmode.parts.app.deploy.rules.suspicions import read_task_reports
+from flightmode.parts.app.deploy.rules.task_comparison import judge_tasks
 from flightmode.parts.entry.state.node_requests import POLL_S, fetch_overview
 
 _ANNOUNCE_S: Final = 3.0
+_TASKS_POLL_S: Final = 1.0
 
 _Judgement = Callable[[SwitchObservation, float], TrialVerdict | None]
 
@@ -41,10 +46,43 @@ class CustomerJudge:
         self._report(Caution(f"Both releases fail for customers, so the deploy continues: {verdict.seen}."))
         return ""
 
-    async def judge_trial(self, changed: Sequence[str], others: Sequence[str]) -> TrialVerdict:
-        """Return whether the customers of `changed` clearly do better with the previous release."""
-        verdict = await self._observe(changed, others, SwitchObservation.judge_trial)
+    async def judge_trial(
+        self, changed: Sequence[str], others: Sequence[str], watch: ReleaseWatch
+    ) -> TrialVerdict | None:
+        """Return whether the watch's symptom is clearly better with the previous release on `changed`.
+
+        None means that the other machines must follow first.  Only then do its workers take tasks.
+        """
+        symptom = Symptom.ERRORS if watch.suspicion is None else watch.suspicion.symptom
+        if symptom is Symptom.FAILED_TASKS and others:
+            canary = await self._observe(changed, others, SwitchObservation.judge_deploy)
+            if canary is None or not canary.seen:
+                return None
+            return TrialVerdict(False, f"pages fail with the previous release: {canary.seen}")
+        if symptom is Symptom.FAILED_TASKS:
+            return await self._observe_tasks(changed, watch)
+        judge_speed = partial(SwitchObservation.judge_speed, watch=watch)
+        judge = judge_speed if symptom is Symptom.SLOW_PAGES else SwitchObservation.judge_trial
+        verdict = await self._observe(changed, others, judge)
         return verdict or TrialVerdict(False, "the nodes could not tell what customers get")
+
+    async def _observe_tasks(self, machines: Sequence[str], watch: ReleaseWatch) -> TrialVerdict:
+        assert watch.suspicion is not None
+        self._report("comparing how the tasks end")
+        began_s = time.monotonic()
+        observation = self._before and SwitchObservation(machines, (), self._before)
+        while True:
+            status = await self._fetch_status()
+            overview = await self._fetch_overview()
+            elapsed_s = time.monotonic() - began_s
+            if observation and overview:
+                observation.add_overview(overview, elapsed_s)
+                if errors := observation.describe_new_errors():
+                    return TrialVerdict(False, errors)
+            reports = {} if status is None else read_task_reports(status, watch.previous)
+            if verdict := judge_tasks(watch.suspicion, {name: reports.get(name) for name in machines}, elapsed_s):
+                return verdict
+            await asyncio.sleep(_TASKS_POLL_S)
 
     async def _observe(self, changed: Sequence[str], others: Sequence[str], judge: _Judgement) -> TrialVerdict | None:
         began_s = time.monotonic()
@@ -72,9 +110,12 @@ class CustomerJudge:
         except FlightmodeError:
             return None
 
-    async def _is_database_well(self) -> bool:
+    async def _fetch_status(self) -> Status | None:
         try:
-            status = (await fetch_freshest_status(self._cluster)).status
+            return (await fetch_freshest_status(self._cluster)).status
         except FlightmodeError:
-            return False
-        return is_database_well(status, status.wall_s)
+            return None
+
+    async def _is_database_well(self) -> bool:
+        status = await self._fetch_status()
+        return status is not None and is_database_well(status, status.wall_s)

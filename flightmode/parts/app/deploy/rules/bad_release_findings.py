@@ -1,4 +1,4 @@
-"""The findings about a release that gives customers errors, about its trial, and about its watch."""
+"""The findings about a release that does harm, about its trial, and about its watch."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -14,34 +14,49 @@ from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.model.text.time_units import DAY_S
 from flightmode.parts.app.deploy.rules.orders import summarize_error
+from flightmode.parts.app.workers.rules.findings import list_app_machines
 
 _ALARM_S: Final = 3600.0
 """How long a trial that did not help stays among the findings.  One that did stays for a day."""
 
 
 def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
-    """Attribute customers' errors to the deploy that they began with, even if rollbacks aren't automatic."""
+    """Attribute errors, slow pages and failing tasks to their deploy, even if rollbacks aren't automatic."""
     record = facts.evidence.releases
     entry = facts.evidence.entry
     if record is None or record.watch is None or entry is None or not is_watched(record.watch, facts.wall_s):
         return
     # Imported here, because only a node that has seen a deploy needs it.
-    from flightmode.parts.app.deploy.rules.release_comparison import AFTER_FAILOVER_S, describe_lasting_harm
+    from flightmode.parts.app.deploy.rules.release_comparison import (
+        AFTER_FAILOVER_S,
+        describe_lasting_harm,
+        find_lasting_slowness,
+    )
+    from flightmode.parts.app.deploy.rules.task_comparison import find_failing_tasks
 
     state = facts.state
     if state is None or has_no_primary(facts):
         return
     if state.previous is not None and abs(facts.wall_s - state.since_wall_s) < AFTER_FAILOVER_S:
         return
-    if harm := describe_lasting_harm(record.watch, entry.seen):
-        yield ReleaseHurts.build_finding(harm)
+    watch = record.watch
+    apps = (machine.report for machine in list_app_machines(facts.evidence))
+    reports = [app.tasks for app in apps if app and app.tasks and app.release == watch.release]
+    suspicions = (
+        find_failing_tasks(reports, watch.release, for_trial=False),
+        find_lasting_slowness(watch, entry.seen, facts.wall_s),
+    )
+    harms = (describe_lasting_harm(watch, entry.seen), *(each.reason for each in suspicions if each))
+    if any(harms):
+        yield ReleaseHurts.build_finding("; ".join(filter(None, harms)))
 
 
 def check_last_trial(facts: HealthFacts) -> Iterator[Finding]:
     """Report the outcome of a recent trial, until somebody deploys or rolls back."""
     record = facts.evidence.releases or ReleasesRecord()
     trial = _find_last_trial(record)
-    if trial is None:
+    # A trial whose symptom does not come back leaves nothing to do.
+    if trial is None or (record.watch is not None and record.watch.awaits_repeat):
         return
     previous = trial.order.request.release if trial.result is None else trial.result.release
     # A catch-up may have finished what the trial began.
@@ -95,7 +110,7 @@ def advise_on_watch(record: ReleasesRecord, wall_s: float, *, is_automatic: bool
     time_left = humanize_duration(watch.began_wall_s + WATCH_S - wall_s)
     text = f"the release {watch.release} is new, and is being watched for another {time_left}. "
     if is_automatic:
-        text += f"If it gives customers errors, the cluster tries {watch.previous} again"
+        text += f"If pages fail or slow down, or tasks fail, the cluster tries {watch.previous} again"
     else:
-        text += "If it gives customers errors, it does not go back by itself: see `alerts.rollback`"
+        text += "If it does harm, it does not go back by itself: see `alerts.rollback`"
     yield Finding("", Level.NOTE, text, "flightmode explain FM875")

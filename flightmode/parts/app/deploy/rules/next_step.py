@@ -37,6 +37,8 @@ class DeployInputs:
     is_catch_up: bool = False
     pauses: bool = False
     """Whether visitors get the maintenance page from the migration until the switch."""
+    compares_all: bool = False
+    """Whether the machines are judged again when all have the release, and so its workers run."""
 
 
 class DeployStepKind(Enum):
@@ -111,7 +113,8 @@ class DeployProgress:
     has_drained_left_out: bool = False
     has_copied_static_files: bool = False
     has_checked_release: bool = False
-    has_compared_errors: bool = False
+    compared: frozenset[str] = frozenset()
+    """The machines that had the target at the last comparison."""
     failure: DeployFailure | None = None
     """The first failure.  From then on, the run goes back."""
 
@@ -222,7 +225,7 @@ def _mark_step_done(progress: DeployProgress, step: DeployStep) -> DeployProgres
                 progress = _forget_health(progress, progress.switched)
             return replace(progress, drained=progress.drained - names, undrained=progress.undrained | names)
         case DeployStepKind.COMPARE_ERRORS:
-            return replace(progress, has_compared_errors=True)
+            return replace(progress, compared=names)
         case DeployStepKind.CHECK_WORKERS:
             return replace(progress, steady=progress.steady | names)
         case DeployStepKind.DRAIN_LEFT_OUT:
@@ -351,7 +354,9 @@ def _next_forward_step(
         return undrain
     # A lone machine is judged only when it goes back.  After a deploy, the steward watches it.
     can_compare = bool(waiting) or (len(machines) == 1 and record.is_rollback)
-    if inputs.compares_errors and done and can_compare and release != record.good and not progress.has_compared_errors:
+    is_canary_due = inputs.compares_errors and can_compare and not progress.compared
+    is_last_due = inputs.compares_all and not waiting and progress.compared != set(done)
+    if done and release != record.good and (is_canary_due or is_last_due):
         return DeployStep(DeployStepKind.COMPARE_ERRORS, tuple(done), release)
     unproven = progress.switched - progress.steady
     if with_workers := tuple(machine.name for machine in machines if machine.has_workers and machine.name in unproven):

@@ -22,7 +22,7 @@ from flightmode.errors import (
     RequestWrong,
 )
 from flightmode.model.app.deploy_record import RELEASE_NAME, DeployRecord
-from flightmode.model.app.release_watch import ReleaseWatch, begin_return_watch, is_watched
+from flightmode.model.app.release_watch import ReleaseWatch, Suspicion, Symptom, begin_return_watch, is_watched
 from flightmode.model.app.releases import (
     KEPT_OUTCOMES,
     RELEASE_SETTINGS,
@@ -296,7 +296,25 @@ def end_order(record: ReleasesRecord, outcome: OrderOutcome) -> ReleasesRecord:
         record = replace(record, return_watch=None)
     outcomes = (*record.outcomes, replace(outcome, order=_drop_settings(outcome.order)))
     outcomes = _trim_outcomes(outcomes, () if record.deploys is None else record.deploys.history)
-    return replace(record, order=None, outcomes=outcomes, deployed=_find_deployed_release(record, request))
+    deployed = _find_deployed_release(record, request)
+    return replace(record, order=None, outcomes=outcomes, deployed=deployed, watch=_continue_watch(record, outcome))
+
+
+def _continue_watch(record: ReleasesRecord, outcome: OrderOutcome) -> ReleaseWatch | None:
+    """Return the watch after this order.  A trial for slow pages or tasks must not use up the one for errors."""
+    watch = record.watch
+    kind = outcome.order.request.kind
+    if watch is None or kind is OrderKind.CATCH_UP:
+        return watch
+    watch = replace(watch, started_wall_s=outcome.wall_s)
+    suspicion = watch.suspicion
+    if kind is not OrderKind.TRIAL or suspicion is None or suspicion.symptom is Symptom.ERRORS:
+        return watch
+    if record.deploys is None or record.deploys.target or record.deploys.good != watch.release:
+        return watch
+    tried_symptoms = tuple(dict.fromkeys((*watch.tried_symptoms, suspicion.symptom)))
+    awaits_repeat = watch.verdict is not None and watch.verdict.needs_repeat
+    return replace(watch, has_tried=False, verdict=None, tried_symptoms=tried_symptoms, awaits_repeat=awaits_repeat)
 
 
 def _trim_outcomes(outcomes: tuple[OrderOutcome, ...], history: Collection[str]) -> tuple[OrderOutcome, ...]:
@@ -339,11 +357,13 @@ def may_have_trial(record: ReleasesRecord, wall_s: float) -> bool:
     return record.watch.release == record.deploys.good and is_watched(record.watch, wall_s)
 
 
-def open_trial(record: ReleasesRecord, reason: str, *, order_id: str, by: str, wall_s: float) -> ReleasesRecord:
-    """Order the one trial of the watched release.  `may_have_trial` must hold."""
+def open_trial(
+    record: ReleasesRecord, suspicion: Suspicion, *, order_id: str, by: str, wall_s: float
+) -> ReleasesRecord:
+    """Order a trial of the watched release.  `may_have_trial` must hold."""
     assert record.watch is not None
-    request = OrderRequest(order_id, OrderKind.TRIAL, record.watch.previous, reason=reason)
-    tried = replace(record, watch=replace(record.watch, has_tried=True))
+    request = OrderRequest(order_id, OrderKind.TRIAL, record.watch.previous, reason=suspicion.reason)
+    tried = replace(record, watch=replace(record.watch, has_tried=True, suspicion=suspicion, awaits_repeat=False))
     return _replace_order(watch_return(tried, record.watch, wall_s), ReleaseOrder(request, by, wall_s))
 
 

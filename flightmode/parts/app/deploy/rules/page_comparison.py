@@ -18,6 +18,7 @@ from flightmode.model.app.release_watch import PageBaseline
 from flightmode.model.web.entry_overview import EntryOverview, LatestEntryReport
 from flightmode.model.web.page_answers import (
     CLIENT_GROUPS,
+    DURATIONS_MS,
     MOST_PAGES,
     OTHER_PAGES,
     AnswerCounts,
@@ -74,7 +75,11 @@ def _list_pages(entry: LatestEntryReport) -> tuple[PageAnswers, ...]:
 def _is_plausible(counts: AnswerCounts) -> bool:
     """Whether the numbers are in range.  A machine may lie, and that must not break the arithmetic."""
     numbers = (counts.good, counts.errors, counts.served_groups, counts.failed_groups, counts.failed_slices)
-    return all(0 <= number < 1 << CLIENT_GROUPS for number in (*numbers, counts.heaviest_errors))
+    slow = counts.slow
+    if len(slow.counts) > len(DURATIONS_MS) or max(slow.counts, default=0) > counts.good:
+        return False
+    slow_numbers = (*slow.counts, *slow.groups, *slow.slices)
+    return all(0 <= number < 1 << CLIENT_GROUPS for number in (*numbers, counts.heaviest_errors, *slow_numbers))
 
 
 def _list_plausible(page: PageAnswers) -> Iterator[MachineAnswers]:

@@ -1,10 +1,11 @@
-"""Decides whether a release is the cause of customers' errors.  Pure.
+"""Decides whether a release is the cause of customers' errors, or of slow pages.  Pure.
 
 It answers three questions:
 
 - During a deploy: do the machines with the new release clearly do worse?  `SwitchObservation.judge_deploy`.
-- For half an hour after it: is there a reason for a trial?  `find_trial_reason`.
-- During the trial: does the machine that was rolled back clearly do better?  `SwitchObservation.judge_trial`.
+- For half an hour after it: is there a reason for a trial?  `find_trial_reason` and `find_lasting_slowness`.
+- During the trial: does the machine that was rolled back clearly do better?  `SwitchObservation.judge_trial`, and
+  `SwitchObservation.judge_speed`.
 """
 
 from collections import defaultdict
@@ -13,7 +14,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from flightmode.health.reported_facts import DependencyState
-from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, TrialVerdict, is_watched
+from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, Suspicion, Symptom, TrialVerdict, is_watched
 from flightmode.model.monitoring.status import Status
 from flightmode.model.text.plural import format_count
 from flightmode.model.traffic.customer_verdict import CustomerVerdict
@@ -37,6 +38,12 @@ from flightmode.parts.app.deploy.rules.page_comparison import (
     sum_pages,
     tally_minute,
 )
+from flightmode.parts.app.deploy.rules.slow_pages import (
+    add_usual_speed,
+    count_slow_as_errors,
+    find_slow_pages,
+    list_timed_entries,
+)
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -56,6 +63,14 @@ _LONGEST_CANARY_S: Final = 20.0
 _SHORTEST_TRIAL_S: Final = 30.0
 """The old release needs time to show the pages that fail with the new schema."""
 _LONGEST_TRIAL_S: Final = 90.0
+_WARM_AFTER_S: Final = 40.0
+"""Until then, an application that has just started may be slow."""
+_WARM_AGAIN_S: Final = 30.0
+"""The same after a trial that has helped.  The release has then shown the symptom once already."""
+_WARM_UPS_S: Final = (0.0, 10.0, 20.0)
+"""The previous release starts cold too.  So a trial also judges its speed without these first seconds."""
+_SHORTEST_SAMPLE_S: Final = 10.0
+_LONGEST_SPEED_TRIAL_S: Final = 60.0
 _COMPARABLE_ANSWERS: Final = 3
 _NO_HARM: Final = TrialVerdict(False, "")
 
@@ -76,6 +91,9 @@ def order_by_customers(
     Behind a floating address, only one machine has customers, and only that one can show what a release does.
     A trial passes its `watch`, and then begins where most customers get the errors.
     """
+    if watch is not None and (suspicion := watch.suspicion) and suspicion.symptom is Symptom.SLOW_PAGES:
+        pages = suspicion.pages
+        return sorted(machines, key=lambda name: -sum_pages(_tally_slow(overview, (name,), watch), pages).errors)
     if watch is not None and (harm := _find_harm_since(watch, overview)) is not None:
         entries = list_fresh_entries(overview)
         return sorted(machines, key=lambda name: -sum_pages(tally_minute(entries, (name,)), harm.pages).errors)
@@ -112,7 +130,9 @@ def _select_pages(tally: Tally, pages: Iterable[int]) -> Tally:
 
 def begin_watch(release: str, previous: str, overview: EntryOverview, wall_s: float) -> ReleaseWatch:
     """Return the watch of a deploy.  `overview` is from before its first switch."""
-    return ReleaseWatch(release, previous, wall_s, baseline=tuple(read_baseline(overview).values()))
+    timed = tally_minute(list_timed_entries(overview), _list_machines(overview))
+    baseline = tuple(add_usual_speed(page, timed) for page in read_baseline(overview).values())
+    return ReleaseWatch(release, previous, wall_s, baseline=baseline)
 
 
 def is_database_well(status: Status | None, wall_s: float) -> bool:
@@ -138,10 +158,13 @@ def _find_harm_since(watch: ReleaseWatch, overview: EntryOverview) -> Harm | Non
     return find_harmed_pages(tally, {page.page: page for page in watch.baseline})
 
 
-def _does_another_machine_work(overview: EntryOverview, harm: Harm) -> bool:
+def _is_lasting(harm: Harm) -> bool:
+    # The two lowest bits are the slice that has just begun, and the one before it.
+    return harm.counts.failed_slices.bit_count() >= _LASTING_SLICES and bool(harm.counts.failed_slices & 0b11)
+
+
+def _does_another_machine_work(tallies: Sequence[Tally], harm: Harm) -> bool:
     """Whether one machine serves the pages that fail on another.  Then their common release isn't the cause."""
-    entries = list_fresh_entries(overview)
-    tallies = [tally_minute(entries, (machine,)) for machine in _list_machines(overview)]
     worst_tally = max(tallies, key=lambda tally: sum_pages(tally, harm.pages).errors)
     # The other machines may have had few requests for the harmed pages alone.
     failing_pages = harm.pages.union(list_suspect_pages(worst_tally, {}))
@@ -153,16 +176,36 @@ def _does_another_machine_work(overview: EntryOverview, harm: Harm) -> bool:
 def describe_lasting_harm(watch: ReleaseWatch, overview: EntryOverview) -> str:
     """Describe the errors that began with the release and still continue.  Empty if there are none."""
     harm = _find_harm_since(watch, overview)
-    if harm is None or harm.counts.failed_slices.bit_count() < _LASTING_SLICES:
+    if harm is None or not _is_lasting(harm):
         return ""
-    # The two lowest bits are the slice that has just begun, and the one before it.
-    if not harm.counts.failed_slices & 0b11:
-        return ""
-    if _does_another_machine_work(overview, harm):
+    entries = list_fresh_entries(overview)
+    if _does_another_machine_work([tally_minute(entries, (name,)) for name in _list_machines(overview)], harm):
         return ""
     return (
         f"{describe_harm(harm.pages, harm.counts)} within a minute, far more than before the deploy of {watch.release}"
     )
+
+
+def _tally_slow(overview: EntryOverview, machines: Collection[str], watch: ReleaseWatch) -> Tally:
+    return count_slow_as_errors(tally_minute(list_timed_entries(overview), machines), watch.baseline)
+
+
+def find_lasting_slowness(watch: ReleaseWatch, overview: EntryOverview, wall_s: float) -> Suspicion | None:
+    """Return the pages that have become slow with the release, and still are."""
+    if abs(wall_s - watch.started_wall_s) < (_WARM_AGAIN_S if watch.awaits_repeat else _WARM_AFTER_S):
+        return None
+    machines = _list_machines(overview)
+    harm = find_slow_pages(_tally_slow(overview, machines, watch), watch.baseline)
+    if harm is None or not _is_lasting(harm):
+        return None
+    if _does_another_machine_work([_tally_slow(overview, (name,), watch) for name in machines], harm):
+        return None
+    slow_s = min(page.slow_ms for page in watch.baseline if page.page in harm.pages) / 1000
+    text = (
+        f"{_describe_errors(harm.counts)} for {format_count(len(harm.pages), 'page')} took over {slow_s:g} s within a "
+        f"minute, at least four times as long as before the deploy of {watch.release}"
+    )
+    return Suspicion(Symptom.SLOW_PAGES, text, tuple(sorted(harm.pages)))
 
 
 def find_trial_reason(
@@ -172,13 +215,24 @@ def find_trial_reason(
     wall_s: float,
     dependencies: Iterable[DependencyState] = (),
 ) -> str:
-    """Return why one machine should be rolled back now.  Empty if none should."""
+    """Describe the errors for which one machine should be rolled back now.  Empty if none should."""
     if watch is None or not is_watched(watch, wall_s) or has_other_cause(status, wall_s, dependencies):
         return ""
     return describe_lasting_harm(watch, overview)
 
 
 # ------------------------------------------------------------------------- just after a switch
+
+
+def weigh_improvement(suspicion: Suspicion, seen: str) -> TrialVerdict:
+    """Return the verdict if slow pages or failing tasks have ended with the previous release.
+
+    A busy database or a third party may just have recovered.  Another machine that stays slow is no proof either,
+    because it may have a busy neighbour.  So the release returns, and must show its fault again.
+    """
+    if suspicion.is_repeated:
+        return TrialVerdict(True, seen)
+    return TrialVerdict(False, f"{seen}. That may be chance, so the new release gets a second try", needs_repeat=True)
 
 
 class SwitchObservation:
@@ -195,6 +249,8 @@ class SwitchObservation:
         self._looks: dict[str, str] = {}
         self._on_changed: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
         self._on_others: dict[int, AnswerCounts] = defaultdict(AnswerCounts)
+        self._timed: dict[tuple[float, str], dict[int, AnswerCounts]] = defaultdict(lambda: defaultdict(AnswerCounts))
+        """The answers after each of `_WARM_UPS_S`, by machine."""
 
     def add_overview(self, overview: EntryOverview, elapsed_s: float) -> None:
         """Add each entry's latest sample of its counters, if that is new and began after the switch."""
@@ -211,6 +267,9 @@ class SwitchObservation:
                     self._on_changed[page] += row.latest.mark_slice(int(elapsed_s))
                 elif row.latest is not None and row.machine in self._others:
                     self._on_others[page] += row.latest
+                for warm_up_s in _WARM_UPS_S:
+                    if row.latest and answers.is_timed and elapsed_s - entry.ago_s - answers.latest_s >= warm_up_s:
+                        self._timed[warm_up_s, row.machine][page] += row.latest
 
     def judge_deploy(self, elapsed_s: float) -> TrialVerdict | None:
         """Return whether the previous release clearly does better.  `seen` is empty if the new one does no harm."""
@@ -284,6 +343,47 @@ class SwitchObservation:
         if sum_pages(self._on_changed, failing).errors >= ENOUGH_ERRORS:
             return TrialVerdict(False, f"the previous release fails too: {self._describe_comparison(failing)}")
         return TrialVerdict(False, f"there were too few requests to tell: {self._describe_comparison(failing)}")
+
+    def describe_new_errors(self) -> str:
+        """Describe the pages that fail only with the previous release.  They are worse than slow pages or tasks."""
+        reference = {**self._on_others, **self._tally_before()}
+        broken = find_newly_failing_pages(self._on_changed, reference)
+        return f"the previous release fails on other pages: {self._describe_comparison(broken)}" if broken else ""
+
+    def judge_speed(self, elapsed_s: float, watch: ReleaseWatch) -> TrialVerdict | None:
+        """Return whether the pages of the watch's suspicion are clearly faster with the previous release."""
+        suspicion = watch.suspicion
+        assert suspicion is not None
+        if errors := self.describe_new_errors():
+            return TrialVerdict(False, errors)
+        # A page that was slow only on other machines can't get faster on these.
+        own = _tally_slow(self._before, self._changed, watch)
+        slow_here = {page for page in suspicion.pages if own.get(page, NOTHING).error_share >= 0.5}
+        pages = [page for page in watch.baseline if page.page in slow_here]
+        before = _tally_slow(self._before, _list_machines(self._before), replace(watch, baseline=tuple(pages)))
+        seen = ""
+        for warm_up_s in (each for each in _WARM_UPS_S if elapsed_s - each >= _SHORTEST_SAMPLE_S):
+            on_changed = self._tally_slow_since(warm_up_s, self._changed, pages)
+            on_others = self._tally_slow_since(warm_up_s, self._others, pages)
+            seen = self._describe_speed(on_changed, on_others, before)
+            if find_healed_pages(on_others, before) and not list_suspect_pages(on_others, {}):
+                return TrialVerdict(False, f"the pages are fast again with the new release too: {seen}")
+            if find_healed_pages(on_changed, before):
+                return weigh_improvement(suspicion, seen)
+        return None if elapsed_s < _LONGEST_SPEED_TRIAL_S else TrialVerdict(False, f"it is not clearly faster: {seen}")
+
+    def _tally_slow_since(self, warm_up_s: float, machines: Sequence[str], pages: Sequence[PageBaseline]) -> Tally:
+        tallies = [self._timed[warm_up_s, name] for name in machines]
+        summed = {page.page: sum((tally.get(page.page, NOTHING) for tally in tallies), NOTHING) for page in pages}
+        return count_slow_as_errors(summed, pages)
+
+    def _describe_speed(self, on_changed: Tally, on_others: Tally, before: Tally) -> str:
+        slow = _describe_errors(sum_pages(on_changed, on_changed))
+        is_compared = sum_pages(on_others, on_others).total >= _COMPARABLE_ANSWERS
+        other = sum_pages(on_others, on_others) if is_compared else sum_pages(before, before)
+        where = f"on {', '.join(self._others)}" if is_compared else "in the minute before"
+        text = f"with the previous release on {', '.join(self._changed)}, {slow} for those pages were slow"
+        return f"{text}, against {other.errors} of {other.total} {where}"
 
     def _tally_before(self) -> Tally:
         return tally_minute(list_fresh_entries(self._before), _list_machines(self._before))

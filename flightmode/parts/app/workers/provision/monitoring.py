@@ -2,6 +2,7 @@
 
 - The workers' script, which records each exit and enforces a singleton's lease, and the drop-in that calls it.
 - The timer of the stall guard.
+- The unit that counts failed tasks after a switch.  A worker's start pulls it in.
 - The path unit that restarts a hung web server when the proxy asks for that.
 - The timer that scans the application's home for files that only this machine has.
 - The timer that scans the containers' layers.  An image's drop-in starts it, and a source release stops it.
@@ -14,8 +15,8 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
-from flightmode.machine import home_scan, layer_scan
-from flightmode.model.app import app_paths, app_report, cache
+from flightmode.machine import count_tasks, home_scan, layer_scan
+from flightmode.model.app import app_paths, app_report, cache, task_counts
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.provision.units import STOP_LINE, render_sandbox
 from flightmode.parts.app.workers.rules.lease import WorkerLeaseHolder
@@ -30,6 +31,7 @@ from flightmode.provision.desired.desired_state import (
     unit_files,
 )
 from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
+from flightmode.shell_template import sh
 
 _DROP_INS: Final = f"{UNITS}/{app_paths.worker_unit('')}.d"
 """systemd applies these to every unit whose name begins with `flightmode-worker-`."""
@@ -40,11 +42,13 @@ _SCAN_TIMER: Final = "flightmode-files.timer"
 _SCAN_UNIT: Final = "flightmode-files.service"
 _SCAN_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-home"
 _LAYERS_PROGRAM: Final = f"{app_paths.DIRECTORY}/scan-layers"
+_TASKS_PROGRAM: Final = f"{app_paths.DIRECTORY}/count-tasks"
 
 REMOVAL: Final = f"""set -e
 for each in {_RESTART_TRIGGER} {_STALL_TIMER} {_SCAN_TIMER} {app_report.LAYERS_TIMER}; do
     [ ! -e {UNITS}/$each ] || {{ systemctl disable --quiet --now $each; rm {UNITS}/$each; }}
 done
+[ ! -e {UNITS}/{task_counts.UNIT} ] || {{ systemctl stop {task_counts.UNIT}; rm {UNITS}/{task_counts.UNIT}; }}
 rm -f {UNITS}/{_RESTART_UNIT} {UNITS}/{app_report.STALL_UNIT} {UNITS}/{_SCAN_UNIT} {UNITS}/{app_report.LAYERS_UNIT}
 rm -rf {_DROP_INS} {app_report.LEASES_AT_BOOT} {app_report.LEASES} /run/{app_report.RUNTIME}
 rm -rf /run/{app_report.STALL_RUNTIME} /run/{app_report.SCAN_RUNTIME} /run/{app_report.LAYERS_RUNTIME}
@@ -70,6 +74,8 @@ def add_worker_watch(config: Config, host: DesiredHost, _: HostBundle) -> Desire
         DesiredFile(app_report.LEASES_AT_BOOT, _render_boot_files(host.proxy_user).encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{_RESTART_UNIT}", _RESTART_UNIT_TEXT.encode(), PUBLIC),
         DesiredFile(f"{UNITS}/{app_report.STALL_UNIT}", _render_stall_unit(config).encode(), PUBLIC),
+        DesiredFile(_TASKS_PROGRAM, inspect.getsource(count_tasks).encode(), PUBLIC),
+        DesiredFile(f"{UNITS}/{task_counts.UNIT}", _render_tasks_unit().encode(), PUBLIC),
         *unit_files(triggers),
     )
     return replace(
@@ -96,7 +102,10 @@ WORKER_SCRIPT: Final = (
     + "\n"
 )
 
-_EXIT_HOOKS: Final = f"""[Service]
+_EXIT_HOOKS: Final = f"""[Unit]
+Wants={task_counts.UNIT}
+
+[Service]
 RuntimeDirectory={app_report.RUNTIME}/%N
 RuntimeDirectoryPreserve=yes
 ExecStop=
@@ -146,6 +155,34 @@ SyslogLevel=warning
 {render_sandbox(config)}ReadWritePaths=
 RuntimeDirectory={app_report.STALL_RUNTIME}
 RuntimeDirectoryPreserve=yes
+"""
+
+
+def _render_tasks_unit() -> str:
+    """Each switch makes a new link and starts the workers.  The unit ends when that link is old.
+
+    A replaced worker's scope counts too: tasks that hang on a third party must not seem cured by a restart.
+    """
+    logs = [f"--unit={app_paths.worker_unit('*')}", f"--unit={app_report.FINISHING}*.scope"]
+    count = ["/usr/bin/python3", "-I", "-S", _TASKS_PROGRAM, app_paths.CURRENT, task_counts.RESULT, *logs]
+    find_new_link = sh(t"find {app_paths.CURRENT} -maxdepth 0 -mmin -{task_counts.COUNTED_S // 60}")
+    command = sh(t"while {find_new_link:raw} | grep -q .; do sleep 4; {count}; done")
+    return f"""[Unit]
+Description=Flightmode: counts the workers' failed tasks, for some minutes after a deploy
+ConditionPathExists={app_paths.CURRENT}
+StartLimitIntervalSec=0
+
+[Service]
+Type=simple
+ExecStart=/bin/sh -c {quote_argument(command)}
+DynamicUser=yes
+SupplementaryGroups=systemd-journal
+CapabilityBoundingSet=
+RestrictAddressFamilies=AF_UNIX
+ProtectHome=yes
+LogLevelMax=notice
+SyslogLevel=warning
+RuntimeDirectory={task_counts.RUNTIME}
 """
 
 

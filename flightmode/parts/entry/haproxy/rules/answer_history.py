@@ -1,8 +1,9 @@
 """Keeps the last minute's answers of an entry's busiest pages, from HAProxy's counters."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile, zip_longest
 from typing import Final
 
 from flightmode.model.web.page_answers import (
@@ -14,12 +15,15 @@ from flightmode.model.web.page_answers import (
     EntryAnswers,
     MachineAnswers,
     PageAnswers,
+    SlowAnswers,
 )
 from flightmode.parts.entry.haproxy.rules.answer_counts import AnswerTable
 
 _HEALING_RUN: Final = 20
 """After this many good answers in a row, a page's earlier errors are forgotten."""
 _SILENT_S: Final = 60.0
+_MOST_TIMED_ROWS: Final = 3 * (MOST_PAGES + 1)
+"""With the slow answers of more rows, a report could exceed the 64 kB that a node takes."""
 _NOTHING: Final = AnswerCounts()
 
 _ByMachine = dict[str, AnswerCounts]
@@ -53,6 +57,20 @@ class _PageHistory:
         return PageAnswers(page, machines, round(max(recent_share, self.ever.error_share), 3))
 
 
+def _build_slow_answers(counters: Sequence[int], good: int, group: int) -> SlowAnswers:
+    """HAProxy raises a row's counters one after another, so a sample may have more slow answers than good ones."""
+    counts = tuple(min(count, good) for count in takewhile(bool, counters))
+    return SlowAnswers(counts, (group,) * len(counts)) if counts and good else _NOTHING.slow
+
+
+def _drop_slow_answers(page: PageAnswers) -> PageAnswers:
+    def drop(counts: AnswerCounts) -> AnswerCounts:
+        return replace(counts, slow=_NOTHING.slow)
+
+    rows = (MachineAnswers(row.machine, drop(row.minute), row.latest and drop(row.latest)) for row in page.machines)
+    return replace(page, machines=tuple(rows))
+
+
 class AnswerHistory:
     """One controller's memory.  `process` tells it from an earlier controller."""
 
@@ -84,22 +102,23 @@ class AnswerHistory:
         self._looks += 1
         pages = (history.summarize(page, slice_number) for page, history in self._pages.items())
         notable = tuple(page for page in pages if page.machines or page.usual_error_share)
-        return EntryAnswers(f"{self._process}-{self._looks}", round(latest_s, 3), notable)
+        is_timed = sum(len(page.machines) for page in notable) <= _MOST_TIMED_ROWS
+        reported = notable if is_timed else tuple(map(_drop_slow_answers, notable))
+        return EntryAnswers(f"{self._process}-{self._looks}", round(latest_s, 3), reported, is_timed)
 
     def _subtract_tables(self, tables: Mapping[int, AnswerTable | None]) -> dict[int, _ByMachine]:
         """Return what is new since the last sample, by page."""
         new_answers: dict[int, _ByMachine] = defaultdict(lambda: defaultdict(AnswerCounts))
         for pid, table in tables.items():
             _, earlier = self._tables.get(pid, (0.0, {}))
-            for key, (good, errors) in (table or {}).items():
-                earlier_good, earlier_errors = earlier.get(key, (0, 0))
+            for key, counters in (table or {}).items():
+                added = [now - before for now, before in zip_longest(counters, earlier.get(key, ()), fillvalue=0)]
                 # With smaller counts, the key has expired and was made again.
-                if good >= earlier_good and errors >= earlier_errors:
-                    good -= earlier_good
-                    errors -= earlier_errors
+                good, errors, *slow_counts = added if min(added) >= 0 else counters
                 if good or errors:
                     group = 1 << key.client_group
-                    counts = AnswerCounts(good, errors, group if good else 0, group if errors else 0)
+                    slow = _build_slow_answers(slow_counts, good, group)
+                    counts = AnswerCounts(good, errors, group if good else 0, group if errors else 0, slow=slow)
                     counts += new_answers[key.page][key.machine]
                     if errors > counts.heaviest_errors:
                         counts = replace(counts, heaviest_errors=errors)

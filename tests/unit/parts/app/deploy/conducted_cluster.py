@@ -11,7 +11,7 @@ import pytest
 from flightmode.errors import (
     HostUnreachable,
 )
-from flightmode.model.app.release_watch import TrialVerdict
+from flightmode.model.app.release_watch import ReleaseWatch, TrialVerdict
 from flightmode.model.app.releases import OrderKind, OrderOutcome, OrderRequest, ReleaseOrder, ReleasesRecord
 from flightmode.parts.app.deploy.orders import conductor
 from flightmode.parts.app.deploy.orders.runner_steps import encode_step, render_request
@@ -52,6 +52,7 @@ class Cluster(Site):
         self.archives = archives
         self.harm = ""
         self.is_going_back_better = True
+        self.needs_repeat = False
         self.after_event: Callable[[str], None] = lambda _: None
         (archives / DIGEST).write_bytes(ARCHIVE)
         monkeypatch.setattr(conductor, "CustomerJudge", lambda *_: self)
@@ -64,9 +65,13 @@ class Cluster(Site):
         self.happened(f"judge {' '.join(changed)}")
         return self.harm
 
-    async def judge_trial(self, changed: Sequence[str], others: Sequence[str]) -> TrialVerdict:
+    async def judge_trial(
+        self, changed: Sequence[str], others: Sequence[str], watch: ReleaseWatch
+    ) -> TrialVerdict | None:
         self.happened(f"judge {' '.join(changed)}")
-        return TrialVerdict(self.is_going_back_better, "what was seen")
+        if others and watch.suspicion and watch.suspicion.tasks:
+            return None
+        return TrialVerdict(self.is_going_back_better, "what was seen", self.needs_repeat)
 
     async def read(self) -> ReleasesRecord:
         return (await self.records.read()).value

@@ -11,6 +11,7 @@ from flightmode.errors import (
     ChangeUnsettled,
     DeployUnfinished,
 )
+from flightmode.model.app.release_watch import Suspicion, Symptom
 from flightmode.model.app.releases import OrderKind
 from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
@@ -18,6 +19,9 @@ from flightmode.parts.app.deploy.rules.orders import open_trial
 from tests.tiers.marks import every_other_in_core
 from tests.unit.parts.app.deploy.conducted_cluster import Cluster
 from tests.unit.parts.app.deploy.two_machines import Killed
+
+ERRORS = Suspicion(Symptom.ERRORS, "errors")
+TASKS = Suspicion(Symptom.FAILED_TASKS, "failures", tasks=("mail",))
 
 
 @pytest.fixture
@@ -47,10 +51,40 @@ async def test_a_trial_that_does_not_help_goes_forward_again(cluster: Cluster) -
     assert (deploys.history, deploys.target) == (("a", "b", "c"), "")
 
 
-async def deploy_and_order_trial(cluster: Cluster) -> None:
-    await cluster.order(OrderKind.DEPLOY, "c")
-    await cluster.records.update(lambda record: open_trial(record, "errors", order_id="trial", by="ams", wall_s=0))
+async def order_trial(cluster: Cluster, suspicion: Suspicion) -> None:
+    await cluster.records.update(lambda record: open_trial(record, suspicion, order_id="trial", by="ams", wall_s=0))
     cluster.events.clear()
+
+
+async def deploy_and_order_trial(cluster: Cluster, suspicion: Suspicion = ERRORS) -> None:
+    await cluster.order(OrderKind.DEPLOY, "c")
+    await order_trial(cluster, suspicion)
+
+
+async def test_a_trial_for_tasks_is_judged_on_all_machines_and_may_be_repeated(cluster: Cluster) -> None:
+    going_back = "drain ams, b ams, undrain ams, judge ams, drain fra, b fra, undrain fra, judge ams fra"
+    await deploy_and_order_trial(cluster, TASKS)
+    cluster.is_going_back_better = False
+    cluster.needs_repeat = True
+    assert (await cluster.conduct()).result is None
+    assert cluster.story.startswith(going_back)
+    assert (cluster.releases, cluster.drained, cluster.gaps) == (["c", "c"], set(), 0)
+    watch = (await cluster.read()).watch
+    assert (watch.has_tried, watch.awaits_repeat, watch.tried_symptoms) == (False, True, (TASKS.symptom,))
+
+    await order_trial(cluster, TASKS)
+    cluster.is_going_back_better = True
+    cluster.needs_repeat = False
+    assert (await cluster.conduct()).result.release == "b"
+    assert cluster.story == going_back
+
+
+@pytest.mark.parametrize(("suspicion", "is_last"), [(ERRORS, True), (Suspicion(Symptom.SLOW_PAGES, "slow"), False)])
+async def test_only_a_trial_for_errors_ends_the_watch(cluster: Cluster, suspicion: Suspicion, *, is_last: bool) -> None:
+    await deploy_and_order_trial(cluster, suspicion)
+    cluster.is_going_back_better = False
+    await cluster.conduct()
+    assert (await cluster.read()).watch.has_tried == is_last
 
 
 def refuse_traffic_step(patch: pytest.MonkeyPatch, step: str, number: int) -> None:
@@ -94,6 +128,24 @@ async def test_a_catch_up_does_not_undo_a_person_s_unfinished_rollback(
         await cluster.order(OrderKind.ROLLBACK)
     assert (await cluster.order(OrderKind.CATCH_UP)).error.code == ChangeUnsettled.code
     assert cluster.releases == ["b", "c"]
+
+
+@pytest.mark.parametrize("is_better", [True, False])
+@pytest.mark.parametrize("changes", every_other_in_core(range(1, 31, 3)))
+async def test_an_interrupted_trial_for_tasks_ends_by_its_verdict(
+    cluster: Cluster, changes: int, *, is_better: bool
+) -> None:
+    await deploy_and_order_trial(cluster, TASKS)
+    cluster.is_going_back_better = is_better
+    cluster.lives = changes
+    with suppress(Killed):
+        await cluster.conduct()
+    cluster.lives = -1
+    if (await cluster.read()).order is not None:
+        await cluster.conduct()
+    await cluster.order(OrderKind.CATCH_UP)
+    assert (cluster.releases, cluster.drained) == (["b" if is_better else "c"] * 2, set())
+    assert (await cluster.read()).deploys.target == ""
 
 
 @pytest.mark.parametrize("is_better", [True, False])

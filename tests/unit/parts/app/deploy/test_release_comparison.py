@@ -1,6 +1,8 @@
 """What the simulator of releases does not vary: the gates of a trial, a lying entry, and what people are told."""
 
 from dataclasses import replace
+from itertools import count
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -12,7 +14,7 @@ from flightmode.health.facts import CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import show_finding
 from flightmode.health.reported_facts import DependencyState
 from flightmode.model.app.deploy_record import DeployRecord
-from flightmode.model.app.release_watch import WATCH_S, PageBaseline, ReleaseWatch, ReturnWatch
+from flightmode.model.app.release_watch import WATCH_S, PageBaseline, ReleaseWatch, ReturnWatch, Suspicion, Symptom
 from flightmode.model.app.releases import (
     DeployResult,
     OrderError,
@@ -22,10 +24,19 @@ from flightmode.model.app.releases import (
     ReleaseOrder,
     ReleasesRecord,
 )
-from flightmode.model.monitoring.status import Status, StatusTerm
+from flightmode.model.app.task_counts import TaskCounts, TaskReport
+from flightmode.model.monitoring.status import Status, StatusAppMachine, StatusTerm
 from flightmode.model.web.entry_overview import EntryOverview
-from flightmode.model.web.page_answers import OTHER_PAGES, AnswerCounts, EntryAnswers, MachineAnswers, PageAnswers
+from flightmode.model.web.page_answers import (
+    OTHER_PAGES,
+    AnswerCounts,
+    EntryAnswers,
+    MachineAnswers,
+    PageAnswers,
+    SlowAnswers,
+)
 from flightmode.operations.clients.api import ClusterClient, NodeResponse
+from flightmode.parts.app.deploy.orders import customer_judge
 from flightmode.parts.app.deploy.orders.customer_judge import CustomerJudge
 from flightmode.parts.app.deploy.rules.bad_release_findings import advise_on_watch
 from flightmode.parts.app.deploy.rules.release_comparison import (
@@ -57,7 +68,7 @@ WENT_FORWARD = replace(WENT_BACK, result=None, error=OrderError("FM1", "it fails
 
 def build_overview(minute: AnswerCounts, latest: AnswerCounts | None = None, look: int = 0) -> EntryOverview:
     """All customers reach web2."""
-    answers = EntryAnswers(str(look), 0.25, (PageAnswers(PAGE, (MachineAnswers("web2", minute, latest),)),))
+    answers = EntryAnswers(str(look), 0.25, (PageAnswers(PAGE, (MachineAnswers("web2", minute, latest),)),), True)
     return replace(WELL, entries=heard(report("web1"), report("web2", answers=answers), ago_s=0.0))
 
 
@@ -126,9 +137,18 @@ def test_the_previous_release_must_show_that_it_serves_the_other_pages(
     assert [verdict and verdict.is_better for verdict in judgements] == verdicts
 
 
+def test_an_entry_that_does_not_time_its_answers_gives_no_usual_speed() -> None:
+    def find_slow_ms(*, is_timed: bool) -> int:
+        answers = EntryAnswers("1", 5.0, (PageAnswers(PAGE, (MachineAnswers("web2", WORKING),)),), is_timed)
+        overview = replace(WELL, entries=heard(report("web2", answers=answers), ago_s=0.0))
+        return begin_watch("r2", "r1", overview, WALL_S).baseline[0].slow_ms
+
+    assert (find_slow_ms(is_timed=True), find_slow_ms(is_timed=False)) == (400, 0)
+
+
 def test_the_baseline_survives_the_store() -> None:
     watch = begin_watch("r2", "r1", build_overview(WORKING), WALL_S - 60)
-    assert codec.load(ReleaseWatch, codec.dump(watch)) == WATCH
+    assert codec.load(ReleaseWatch, codec.dump(watch)) == replace(WATCH, baseline=(PageBaseline(PAGE, 300, 0.0, 400),))
 
 
 def test_the_machine_with_the_customers_goes_first() -> None:
@@ -183,6 +203,11 @@ def test_an_alarm_names_the_way_forward_while_the_previous_release_fails() -> No
     assert list_signals("r1", "r3") == []
 
 
+def test_a_trial_that_awaits_its_repeat_is_no_alarm() -> None:
+    record = ReleasesRecord(outcomes=(WENT_FORWARD,), watch=replace(WATCH, awaits_repeat=True))
+    assert "FM877" not in {finding.code for finding in build_status(record).findings}
+
+
 def test_a_trial_that_a_catch_up_has_finished_has_gone_back() -> None:
     order = replace(WENT_BACK.order, request=replace(WENT_BACK.order.request, release="r1"))
     record = ReleasesRecord(deploys=DeployRecord(history=("r1",)), outcomes=(replace(WENT_FORWARD, order=order),))
@@ -207,13 +232,14 @@ def test_preflight_mentions_a_watch_without_stopping_the_flight() -> None:
 class FailingSite:
     """Answers like nodes whose entry has a new look with errors each time."""
 
-    def __init__(self, status: Status = STATUS) -> None:
+    def __init__(self, status: Status = STATUS, *, is_failing: bool = True) -> None:
+        self._latest = AnswerCounts(errors=2, failed_groups=1) if is_failing else None
         self._status = status
         self._looks = 0
 
     async def get_from_all(self, path: str) -> tuple[list[NodeResponse], dict[str, Any]]:
         self._looks += 1
-        overview = build_overview(WORKING, AnswerCounts(errors=2, failed_groups=1), self._looks)
+        overview = build_overview(WORKING, self._latest, self._looks)
         answer = replace(self._status, age_s=0.0) if path == "/status" else overview
         return [NodeResponse("ams", 200, codec.to_data(answer))], {}
 
@@ -227,3 +253,49 @@ async def test_the_judge_finds_harm_only_where_the_customers_are() -> None:
 async def test_the_judge_does_not_blame_a_release_for_the_database_s_outage() -> None:
     judge = CustomerJudge(cast(ClusterClient, FailingSite(replace(STATUS, customers="stopped"))), lambda _: None)
     assert await judge.find_harm(["web2"], ["web1"]) == ""
+
+
+TASKS_WATCH = replace(WATCH, suspicion=Suspicion(Symptom.FAILED_TASKS, "", tasks=("mail",), failures_per_minute=30))
+
+
+@pytest.mark.parametrize(
+    ("release", "counts", "is_repeated", "verdict"),
+    [
+        ("r1", TaskCounts("mail", succeeded=9), False, (False, True)),
+        ("r1", TaskCounts("mail", succeeded=9), True, (True, False)),
+        ("r1", TaskCounts("other", failed=30, failed_slices=0xFF), True, (True, False)),
+        ("r1", TaskCounts("mail", failed=30, failed_slices=0xFF), True, (False, False)),
+        ("r2", TaskCounts("mail", succeeded=9), True, (False, False)),
+    ],
+)
+async def test_the_judge_compares_tasks_only_when_all_machines_have_the_previous_release(
+    monkeypatch: pytest.MonkeyPatch, release: str, counts: TaskCounts, *, is_repeated: bool, verdict: tuple[bool, bool]
+) -> None:
+    monkeypatch.setattr(customer_judge, "time", SimpleNamespace(monotonic=count(step=5.0).__next__))
+    monkeypatch.setattr(customer_judge, "_TASKS_POLL_S", 0.0)
+    machines = (StatusAppMachine("web2", True, release, (), None, TaskReport(20.0, (counts,))),)
+    site = FailingSite(replace(STATUS, app=machines), is_failing=False)
+    judge = CustomerJudge(cast(ClusterClient, site), lambda _: None, build_overview(WORKING))
+    watch = replace(TASKS_WATCH, suspicion=replace(TASKS_WATCH.suspicion, is_repeated=is_repeated))
+    assert await judge.judge_trial(["web2"], ["web1"], watch) is None
+    judged = await judge.judge_trial(["web2"], [], watch)
+    assert (judged.is_better, judged.needs_repeat) == verdict
+
+
+@pytest.mark.parametrize("others", [["web1"], []])
+async def test_a_trial_for_tasks_ends_if_pages_fail_with_the_previous_release(
+    monkeypatch: pytest.MonkeyPatch, others: list[str]
+) -> None:
+    monkeypatch.setattr(customer_judge, "time", SimpleNamespace(monotonic=count().__next__))
+    monkeypatch.setattr(customer_judge, "_TASKS_POLL_S", 0.0)
+    judge = CustomerJudge(cast(ClusterClient, FailingSite()), lambda _: None, build_overview(WORKING))
+    verdict = await judge.judge_trial(["web2"], others, TASKS_WATCH)
+    assert (verdict.is_better, verdict.needs_repeat, "server error" in verdict.seen) == (False, False, True)
+
+
+def test_slow_pages_are_linked_to_their_deploy() -> None:
+    slow = replace(WORKING, slow=SlowAnswers((300,) * 4, (1,) * 4, (0xFFF,) * 4))
+    watch = replace(WATCH, baseline=(PageBaseline(PAGE, good=300, slow_ms=400),))
+    findings = build_status(ReleasesRecord(watch=watch), slow).findings
+    (finding,) = (finding for finding in findings if finding.code == "FM875")
+    assert "300 of 300 requests for 1 page took over 0.4 s" in finding.what

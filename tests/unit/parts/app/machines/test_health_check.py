@@ -300,3 +300,26 @@ def test_only_a_switch_behind_an_entry_fetches_the_pages_files() -> None:
     assert f'{wanted}, "static_prefixes": ["/static/"]' in switch_release(config, "a")
     assert wanted not in check_health(config, within_s=0, is_steady=False)
     assert wanted not in switch_release(parse_config(WITHOUT_ENTRY), "a")
+
+
+def build_traceback(exception: str) -> list[str]:
+    return ["Traceback (most recent call last):", '  File "shop.py", line 3, in home', "    load()", exception]
+
+
+def test_the_log_begins_with_the_cause_and_has_no_access_lines() -> None:
+    access = [
+        '127.0.0.1 - - [09/Jan/2027:21:00:00 +0000] "GET / HTTP/1.1" 500 265 "-" "Flightmode-probe"',
+        'INFO:     127.0.0.1:5000 - "GET /?& HTTP/1.1" 500 Internal Server Error',
+        "HTTP GET / 500 [0.01, 127.0.0.1:5000]",
+    ]
+    failure = ["ERROR in app: Exception on / [GET]", *build_traceback("KeyError: 'STRIPE_KEY'")]
+    log = "\n".join(["Booting worker", *failure, *access * 30])
+    assert health_check.excerpt_log(log) == ["Cause: KeyError: 'STRIPE_KEY'", *failure]
+    assert health_check.excerpt_log("\n".join(["no traceback", *access * 30])) == ["no traceback"]
+
+
+def test_the_exception_with_which_a_server_stops_is_not_the_cause() -> None:
+    cause = "ModuleNotFoundError: No module named 'stripe'"
+    halt = build_traceback("gunicorn.errors.HaltServer: <HaltServer 'Worker failed to boot.' 3>")
+    excerpt = health_check.excerpt_log("\n".join([*build_traceback(cause), "Worker exiting", *halt * 20]))
+    assert excerpt == [f"Cause: {cause}", *build_traceback(cause), "Worker exiting"]
