@@ -40,6 +40,7 @@ ENTRY_POINTS = (
     "flightmode.daemon.agent",
     "flightmode.daemon.proxy",
     "flightmode.daemon.staging_cache",
+    "flightmode.daemon.migration_guard",
     "flightmode.daemon.staging_job",
     "flightmode.daemon.staging_runner",
     "flightmode.daemon.trial_start",

@@ -182,6 +182,7 @@ class MigrationGuard:
             session.transcript.is_repeatable
             and not (self._hold.is_incompatible and session.transcript.has_changed_rows),
             self._hold.is_incompatible,
+            is_held=held_since_s is not None,
         )
         if (verdict := locks.judge_transaction(state, self._settings.budget_s)) is not Verdict.CONTINUE:
             watched.in_the_way = own_waits or watched.in_the_way

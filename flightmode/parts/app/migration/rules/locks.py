@@ -10,6 +10,8 @@ GIVE_WAY_S: Final = 0.25
 """How long customers may queue behind a migration that waits itself.  Ordinary transactions end sooner."""
 VACUUM_S: Final = 1.3
 """The same while only autovacuum is in the way.  PostgreSQL cancels that for whoever has waited for a second."""
+LONGEST_HELD_S: Final = 10.0
+"""The most that a transaction may take in a hold, whatever the budget.  The hold ends a little later."""
 TRYING_S: Final = 600.0
 """How long a transaction is tried again."""
 MOST_TRIES: Final = 30
@@ -84,6 +86,7 @@ class TransactionState:
     is_repeatable: bool = True
     is_after_incompatible: bool = False
     """Whether the migration has already committed an incompatible change."""
+    is_held: bool = False
 
 
 def judge_transaction(state: TransactionState, budget_s: float) -> Verdict:
@@ -93,6 +96,8 @@ def judge_transaction(state: TransactionState, budget_s: float) -> Verdict:
     """
     if state.delay_s is None:
         return Verdict.CONTINUE
+    if state.is_held:
+        budget_s = min(budget_s, LONGEST_HELD_S)
     patience_s = {Obstacle.LOCK: GIVE_WAY_S, Obstacle.VACUUM: VACUUM_S, Obstacle.HOLD: 0.0}.get(state.obstacle)
     if patience_s is not None and state.is_repeatable and state.delay_s >= min(patience_s, budget_s):
         return Verdict.GIVE_WAY

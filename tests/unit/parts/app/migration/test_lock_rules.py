@@ -13,6 +13,7 @@ SESSION = f"{MIGRATION}1"
     ("state", "budget_s", "verdict"),
     [
         (TransactionState(None, Obstacle.LOCK), 2, Verdict.CONTINUE),
+        (TransactionState(10.0, is_held=True), 600, Verdict.STOP),
         (TransactionState(None, Obstacle.HOLD), 2, Verdict.CONTINUE),
         (TransactionState(0.2, Obstacle.LOCK), 2, Verdict.CONTINUE),
         (TransactionState(0.25, Obstacle.LOCK), 2, Verdict.GIVE_WAY),
