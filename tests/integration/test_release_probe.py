@@ -442,6 +442,14 @@ def test_behind_supervisord_the_project_is_loaded_from_the_directory_of_manage_p
     assert "It is used by shop.Photo.file." in sure
 
 
+def test_a_fields_own_storage_is_found_although_there_is_no_default(release: Release) -> None:
+    settings = 'STORAGES = {"staticfiles": {"BACKEND": "django.contrib.staticfiles.storage.StaticFilesStorage"}}'
+    field = "from django.core.files.storage import FileSystemStorage as S\n"
+    field += "    file = models.FileField(storage=S('/srv/a'))"
+    sure, _ = release.check_django(settings, PHOTO.replace("file = models.FileField()", field))
+    assert "the storage of shop.Photo.file" in sure
+
+
 def test_only_the_fields_whose_storage_is_the_disk_are_named(release: Release) -> None:
     scan = "    from storages.backends.s3 import S3Storage\n    scan = models.FileField(storage=S3Storage())\n"
     sure, _ = release.check_django('MEDIA_ROOT = "/srv/media"', PHOTO + scan)

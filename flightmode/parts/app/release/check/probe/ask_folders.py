@@ -66,19 +66,28 @@ def _ask_django_storages(process: LoadedProcess) -> None:
     if is_imported or has_root:
         storages.append((module.default_storage, "", is_imported))
     # Beside a bucket as the default storage, such a call is usually the branch for development.
-    if isinstance(module.default_storage, module.FileSystemStorage):
+    if issubclass(_find_class(module.default_storage), module.FileSystemStorage):
         callers = [name for name, names in own.items() if _calls_file_system_storage(names)]
         users = [f"FileSystemStorage() in {name}, where you need default_storage" for name in callers]
         storages += [(module.default_storage, user, True) for user in users]
     for storage, field, is_used in sorted(storages, key=lambda entry: not entry[2]):
-        if isinstance(storage, module.FileSystemStorage):
+        kind = _find_class(storage)
+        if issubclass(kind, module.FileSystemStorage):
             name = "MEDIA_ROOT" if storage is module.default_storage else f"the storage of {field}"
             _try_folder(process, name, storage.location, is_used=is_used, user=field or "default_storage")
         elif is_used:
-            process.facts.unasked.append(f"uploads: no file was sent to {storage.__class__.__name__}")
+            process.facts.unasked.append(f"uploads: no file was sent to {kind.__name__}")
     for alias, cache in process.settings["CACHES"].items():
         if cache["BACKEND"].endswith(".FileBasedCache") and not _takes_file(cache["LOCATION"]):
             _try_folder(process, f'CACHES["{alias}"]["LOCATION"]', cache["LOCATION"], is_used=False)
+
+
+def _find_class(storage: object) -> type:
+    """The default storage is made at its first use.  One that STORAGES lacks must not hide the fields' own."""
+    try:
+        return storage.__class__
+    except import_module("django.core.exceptions").ImproperlyConfigured:
+        return type(storage)
 
 
 def _calls_file_system_storage(names: dict[str, Any]) -> bool:

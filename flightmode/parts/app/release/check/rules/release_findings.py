@@ -419,6 +419,8 @@ def _judge_workers(facts: ReleaseFacts, setup: ReleaseSetup) -> Iterator[Release
             lines += ['[app] add "beat" to run_once'] if queue.library == "beat" else []
             lines += [_WORKER_AFTER_CODE] if setup.replaces_release else []
             text = f"The application has tasks for {queue.library}, but no worker is known to run them."
+            if has_script:
+                text += " If your start script does, add nothing."
             yield ReleaseFinding(text, tuple(lines), queue.is_used and not has_unknown)
         elif queue.names:
             yield from _judge_queue_names(queue, commands, setup.workers, facts.given_names)
