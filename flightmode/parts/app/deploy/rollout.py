@@ -52,6 +52,13 @@ _CHANGE_A_MACHINE: Final = (
 """The machines' state is read again after these steps."""
 _WAIT: Final = (DeployStepKind.DRAIN, DeployStepKind.COMPARE_ERRORS, DeployStepKind.CHECK_WORKERS)
 """And after these, because a machine may be lost meanwhile."""
+_CHECK_ALL_UNITS: Final = (
+    DeployStepKind.SWITCH_ALL,
+    DeployStepKind.CHECK_HEALTH,
+    DeployStepKind.SWITCH,
+    DeployStepKind.CHECK_WORKERS,
+)
+"""These steps also fail for a worker alone."""
 
 Judge = Callable[[Sequence[str], Sequence[str]], Awaitable[str]]
 """Takes the switched machines and the others.  Returns why the switch must be undone, or an empty text."""
@@ -113,9 +120,18 @@ class DeployRollout:
             if step.kind is DeployStepKind.END:
                 return
             problems = await self._run_step(step)
+            if step.kind in _CHECK_ALL_UNITS and is_schema_incompatible(machines.record, machines.present):
+                problems = await self._mark_serving(problems)
             self._remember(step, problems)
             if problems or step.kind in (*_CHANGE_A_MACHINE, *_WAIT):
                 await machines.read_state()
+
+    async def _mark_serving(self, problems: Problems) -> Problems:
+        """Return a `ServingProblem` for each of these machines whose web server is healthy."""
+        machines = self.machines
+        check = CheckHealth(0.0, is_steady=False, units=(machines.instance.web_unit,))
+        down = await try_on_each(tuple(problems), lambda name: machines.run_checked_step(name, check))
+        return {name: problem if name in down else ServingProblem(problem.text) for name, problem in problems.items()}
 
     async def _run_step(self, step: DeployStep) -> Problems:
         """Carry out one step.  The cases are in the order of a deploy."""
@@ -309,9 +325,7 @@ class DeployRollout:
             problem = machines.read_check_result(name, result) or self._check_assets(result.out)
             if problem is None:
                 machines.report(f"{name}: {release} is healthy")
-                return None
-            check_web_server = CheckHealth(0.0, is_steady=False, units=(machines.instance.web_unit,))
-            return problem if await machines.run_checked_step(name, check_web_server) else ServingProblem(problem.text)
+            return problem
 
         problems = await try_on_each(names, switch)
         await self._hold.end()

@@ -272,11 +272,15 @@ def keeps_failed_release(
     record: DeployRecord, machines: Sequence[DeployMachineState], progress: DeployProgress
 ) -> bool:
     """Whether a release that has failed stays, because it serves pages somewhere, and the old one no longer could."""
-    serving = progress.healthy.union(
-        name for name, problem in progress.problems.items() if isinstance(problem, ServingProblem)
-    )
+    serving = _list_serving(progress)
     serves = any(machine.current == record.target and machine.name in serving for machine in machines)
     return serves and is_schema_incompatible(record, machines)
+
+
+def _list_serving(progress: DeployProgress) -> list[str]:
+    """Return the machines whose web server is healthy."""
+    failed = (name for name, problem in progress.problems.items() if isinstance(problem, ServingProblem))
+    return sorted(progress.healthy.union(failed))
 
 
 def sort_idle_first(
@@ -369,7 +373,7 @@ def _next_backward_step(
 ) -> DeployStep | None:
     """Return the next step after a failure: each changed machine is drained, switched back and undrained."""
     if keeps_failed_release(record, machines, progress):
-        return _next_undrain_step(sorted(progress.healthy), record, progress)
+        return _next_undrain_step(_list_serving(progress), record, progress)
     # The release may serve where an earlier run has started it.
     checked = progress.healthy.union(progress.problems)
     unchecked = tuple(each.name for each in machines if each.current == record.target and each.name not in checked)

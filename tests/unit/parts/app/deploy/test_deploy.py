@@ -9,9 +9,10 @@ import pytest
 from flightmode import errors
 from flightmode.model.app.app_paths import ENVIRONMENT
 from flightmode.model.web.entry import EntryRequests, MachineDrain, MaintenanceMode
-from flightmode.parts.app.deploy import owner_files
+from flightmode.parts.app.deploy import owner_files, rollout
 from flightmode.parts.app.deploy.lagging_machines import catch_up_machines
 from flightmode.parts.app.deploy.restart import restart_drained
+from flightmode.parts.app.deploy.steps import Switch
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, WITHOUT_ENTRY, Killed, Site
 
@@ -69,6 +70,34 @@ async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
         await site.deploy("b")
     assert "b fra" not in site.events
     assert (site.releases, site.drained, site.gaps) == (["a", "a"], set(), 0)
+
+
+@pytest.mark.parametrize("crashes_at_once", [False, True])
+async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
+    monkeypatch: pytest.MonkeyPatch, crashes_at_once: bool
+) -> None:
+    site = Site(monkeypatch, f'{WITH_ENTRY}workers = {{ mail = "send" }}\n')
+    for host in site.hosts.values():
+        host.workers = "installed"
+    await site.deploy("a")
+    site.incompatible_change = "drops a column"
+    site.crashing_workers = "b"
+    happened = site.happened
+
+    def kill_after_switch(event: str) -> None:
+        happened(event)
+        if event == "b fra":
+            raise Killed
+
+    monkeypatch.setattr(site, "happened", kill_after_switch)
+    with pytest.raises(Killed):
+        await site.deploy("b")
+    monkeypatch.setattr(site, "happened", happened)
+    if crashes_at_once:
+        monkeypatch.setattr(rollout, "Switch", lambda *fields, hands_over: Switch(*fields))
+    with pytest.raises(errors.ReleaseUnhealthy, match="keeps exiting"):
+        await site.deploy("b")
+    assert (site.releases, site.history, site.drained) == (["b", "b"], ["a", "b"], set())
 
 
 @pytest.mark.slow_but_first
