@@ -104,21 +104,21 @@ def test_without_the_nodes_the_releases_are_listed_and_one_is_chosen(
         monkeypatch.setattr(module, "Deployer", partial(Deployer, connect=site.connect))
         monkeypatch.setattr(module, "load_cluster_dir", lambda _: site.cluster_dir)
     assert "no release yet" in flightmode(capsys, "releases").out
-    for release in ("a1-x", "b1-x", "b2-x", "c1-x"):
+    for release in ("aaaa1-x", "bbbb1-x", "bbbb2-x", "cccc1-x"):
         asyncio.run(site.deploy(release))
     site.nodes_answer = False
     listed = flightmode(capsys, "releases", "--json").json["releases"]
     assert [(each["release"], each["state"], each["by"]) for each in listed[:2]] == [
-        ("c1-x", "current", None),
-        ("b2-x", "kept", None),
+        ("cccc1-x", "current", None),
+        ("bbbb2-x", "kept", None),
     ]
-    assert flightmode(capsys, "releases").out.splitlines()[1].split()[:3] == ["c1-x", "current", "deploy"]
-    for typed, refusal in (("b", "several releases"), ("d", "keep no release"), ("", "keep no release")):
+    assert flightmode(capsys, "releases").out.splitlines()[1].split()[:3] == ["cccc1-x", "current", "deploy"]
+    for typed, refusal in (("bbbb", "several releases"), ("d", "keep no release"), ("", "keep no release")):
         assert refusal in flightmode(capsys, "rollback", typed, "--during-flight").err
-    assert site.releases == ["c1-x", "c1-x"]
+    assert site.releases == ["cccc1-x", "cccc1-x"]
     for _ in range(2):
-        assert flightmode(capsys, "rollback", "b1", "--during-flight").status == 0
-        assert (site.releases, site.history) == (["b1-x", "b1-x"], ["a1-x", "b1-x"])
+        assert flightmode(capsys, "rollback", "bbbb1", "--during-flight").status == 0
+        assert (site.releases, site.history) == (["bbbb1-x", "bbbb1-x"], ["aaaa1-x", "bbbb1-x"])
 
 
 def test_restart_takes_the_application_or_a_worker_or_a_node(

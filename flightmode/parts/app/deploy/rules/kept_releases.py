@@ -9,6 +9,8 @@ from flightmode.model.app.releases import OrderKind, OrderOutcome, ReleaseOrder,
 from flightmode.parts.app.deploy.rules.orders import summarize_error
 
 _CHANGES_OF_RELEASE: Final = (OrderKind.DEPLOY, OrderKind.ROLLBACK, OrderKind.TRIAL)
+_SHORTEST_START: Final = 4
+"""As in git.  With other tools, `rollback 2` counts steps or revisions, and here a commit may begin with 2."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +24,7 @@ class ReleaseListEntry:
     by: str | None = None
     """None for a deploy of which the cluster has no order, such as one over SSH."""
     wall_s: float | None = None
-    outcome: Literal["running", "unfinished", "succeeded", "failed"] = "succeeded"
+    outcome: Literal["running", "unfinished", "succeeded", "failed", "unknown"] = "unknown"
     code: str | None = None
     cause: str | None = None
 
@@ -31,15 +33,17 @@ def find_kept_release(record: DeployRecord, typed: str) -> str:
     """Return the one kept release whose name is `typed`, or begins with it.  Raises NoEarlierRelease."""
     # A release is named after the first 12 digits of its commit, and a user may paste all of them.
     start = typed[:12] if len(typed) > 12 and typed.isalnum() else typed
-    matches = [typed] if typed in record.history else [name for name in record.history if name.startswith(start)]
-    if typed and len(matches) == 1:
+    if typed in record.history:
+        return typed
+    matches = [name for name in record.history if name.startswith(start) and len(start) >= _SHORTEST_START]
+    if len(matches) == 1:
         return matches[0]
-    if typed and matches:
+    if matches:
         text = f"several releases begin with {start!r}: {', '.join(reversed(matches))}"
     else:
         kept = ", ".join(reversed(record.history)) or "none"
         text = f"the machines keep no release {typed[:80]!r}. They have: {kept}.\n"
-        text += "You can deploy any commit with `flightmode deploy --commit`."
+        text += f"Give at least {_SHORTEST_START} characters of a name, or use `flightmode deploy --commit`."
     raise NoEarlierRelease(text, hint="flightmode releases", changed_nothing=True)
 
 

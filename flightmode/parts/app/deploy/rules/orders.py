@@ -322,10 +322,11 @@ def _trim_outcomes(outcomes: tuple[OrderOutcome, ...], history: Collection[str])
     catch_ups = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.CATCH_UP]
     trials = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.TRIAL]
     kept = [outcome for outcome in outcomes if outcome not in catch_ups[:-_KEPT_CATCH_UPS]]
+    # A failed deploy may leave a kept release too, but it replaces no successful one.
     deploys = {
         outcome.order.request.release: outcome
-        for outcome in outcomes
-        if outcome.order.request.kind is OrderKind.DEPLOY and outcome.result is not None
+        for outcome in sorted(outcomes, key=lambda outcome: outcome.result is not None)
+        if outcome.order.request.kind is OrderKind.DEPLOY
     }
     lasting = [*trials[-1:], *(outcome for release, outcome in deploys.items() if release in history)]
     while len(kept) > KEPT_OUTCOMES:

@@ -49,15 +49,30 @@ async def test_restarts_do_not_push_out_who_has_deployed_a_kept_release(cluster:
     assert len(record.outcomes) == KEPT_OUTCOMES
 
 
+async def test_a_failed_release_that_is_kept_is_never_listed_as_a_success(cluster: Cluster) -> None:
+    await cluster.order(OrderKind.DEPLOY, "a")
+    await cluster.order(OrderKind.DEPLOY, "b", without=("fra",))
+    for _ in range(KEPT_OUTCOMES):
+        await cluster.order(OrderKind.RESTART, process="web")
+    newest = list_releases(await cluster.read())[0]
+    assert (newest.release, newest.state, newest.by, newest.outcome) == ("b", "current", "jo", "failed")
+
+
 def test_a_deploy_that_was_interrupted_over_ssh_is_listed() -> None:
     entries = list_releases(ReleasesRecord(deploys=DeployRecord(history=("a",), target="b")))
-    assert [(each.release, each.outcome) for each in entries] == [("b", "unfinished"), ("a", "succeeded")]
+    assert [(each.release, each.outcome) for each in entries] == [("b", "unfinished"), ("a", "unknown")]
 
 
 @pytest.mark.parametrize("typed", ["0123456", "0123456789ab-77aa", "0123456789ab" + "c" * 28])
 def test_a_release_is_found_by_its_commit(typed: str) -> None:
     record = DeployRecord(history=("0123456789ab-77aa", "ffffffffffff-77aa"))
     assert find_kept_release(record, typed) == record.history[0]
+
+
+@pytest.mark.parametrize("typed", ["1", "12", "123", ""])
+def test_a_number_of_steps_is_not_taken_for_the_start_of_a_commit(typed: str) -> None:
+    with pytest.raises(NoEarlierRelease, match="at least 4"):
+        find_kept_release(DeployRecord(history=("123456789abc", "eeeeeeeeeeee", "ffffffffffff")), typed)
 
 
 def test_a_deputy_may_not_choose() -> None:
