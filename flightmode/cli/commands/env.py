@@ -5,7 +5,7 @@ import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -21,6 +21,9 @@ from flightmode.parts.app.deploy.variables.rollout import change_variables
 from flightmode.parts.app.machines.provision.environment import list_reserved_variables, read_app_secrets
 
 env = typer.Typer(name="env", help="Set, unset and list the application's variables and secrets.", no_args_is_help=True)
+
+_LONGEST_LINE_BYTES: Final = 4095
+"""Linux discards the rest of a line that is typed or pasted (termios(3), canonical mode)."""
 
 Assignments = Annotated[
     list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Variables for [app.environment].")
@@ -62,9 +65,10 @@ def set_variables(
     One secret is all of standard input, without the last line break. Several secrets are one line each.
     """
     pairs = _parse_assignments(assignments or [], secret_names or [])
-    cluster_dir = _load_owner_directory(config)
-    require_settable_names(cluster_dir.config, secret_names or [])
+    require_settable_names(_load_owner_directory(config).config, secret_names or [])
     request = VariableRequest(pairs, _read_secrets(secret_names or []), is_not_secret=not_secret)
+    # Again, because the file may have been edited while the prompt was open.
+    cluster_dir = _load_owner_directory(config)
     _apply(cluster_dir, request, json=json, during_flight=during_flight, despite_findings=despite_findings)
 
 
@@ -158,6 +162,8 @@ def _ask_for_secret(name: str) -> str:
         return ""
     if value.strip() == "{" or (value.startswith("-----BEGIN") and "-----END" not in value):
         raise _build_refusal(f"the prompt takes one line. Give the value of {name} on standard input: < FILE")
+    if len(value.encode(errors="replace")) >= _LONGEST_LINE_BYTES:
+        raise _build_refusal(f"the terminal may have cut the value of {name}. Give it on standard input: < FILE")
     return value
 
 

@@ -61,7 +61,11 @@ class VariableEdit:
     after: ClusterDir
     secrets_text: str = field(repr=False)
     files: tuple[_FileEdit, ...]
-    """Those that change."""
+    """Also one that stays the same, because the machines get the values that were read from it."""
+
+    @property
+    def _changed_files(self) -> list[_FileEdit]:
+        return [file for file in self.files if file.after != file.before]
 
     def edit_toml(self, text: str) -> str:
         """Make the edit in the text of the owner's or a machine's flightmode.toml.  Raises ValueError."""
@@ -73,7 +77,7 @@ class VariableEdit:
             if _read_if_present(file.path) != file.before:
                 raise RequestWrong(f"{file.path} was edited during this command. Repeat the command", hint=_HELP)
         try:
-            for file in self.files:
+            for file in self._changed_files:
                 _write_file(file.path, file.after)
         except DirectoryUnwritable:
             self.undo()
@@ -82,7 +86,7 @@ class VariableEdit:
     def undo(self) -> list[Path]:
         """Restore the owner's files.  Return those that somebody has edited since, which stay as they are."""
         edited = []
-        for file in reversed(self.files):
+        for file in reversed(self._changed_files):
             content = _read_if_present(file.path)
             if content == file.after:
                 _write_file(file.path, file.before)
@@ -125,8 +129,7 @@ def prepare_edit(cluster_dir: ClusterDir, request: VariableRequest) -> VariableE
         read_app_secrets(after.config, after.home, text=secrets_text)
     except AppSecretsWrong as failure:
         raise _build_refusal(f"this change would make the secrets file invalid: {failure.message}") from None
-    changed = tuple(file for file in files if file.after != file.before)
-    return VariableEdit(request, cluster_dir, after, secrets_text, changed)
+    return VariableEdit(request, cluster_dir, after, secrets_text, tuple(files))
 
 
 def _refuse_wrong_values(request: VariableRequest, secret_names: Collection[str]) -> None:

@@ -18,7 +18,7 @@ from flightmode.errors import (
     RequestWrong,
 )
 from flightmode.model.app.app_paths import ENVIRONMENT, WEB_UNIT
-from flightmode.model.hosts.durable_shell import render_durable_write
+from flightmode.model.hosts.durable_shell import render_durable_move
 from flightmode.model.text.plural import join_first_names
 from flightmode.operations.checks.flight_guard import require_no_flight
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -58,10 +58,15 @@ class VariableResult:
 class _InstallEnvironment(steps.LockedStep):
     """Install standard input as the environment.  With `restarts`, save the previous files first."""
 
+    size_bytes: int
+    """To `cat`, a broken connection looks like the end of the input."""
     restarts: bool
 
     def render_change(self, config: Config) -> str:
-        write = f"(umask 077; {render_durable_write('cat', ENVIRONMENT)})"
+        draft = f"{ENVIRONMENT}~"
+        write = f"""(umask 077; cat > {draft})
+[ "$(wc -c < {draft})" -eq {self.size_bytes} ]
+{render_durable_move(draft, ENVIRONMENT)}"""
         return f"({settings_scripts.BEGIN})\n{write}\n{settings_scripts.RESTART}" if self.restarts else write
 
 
@@ -187,13 +192,15 @@ class _VariableRollout:
         if serving:
             machines.refuse_disputed_record()
             await self._traffic.refuse_without_nodes()
+            await self._traffic.refuse_needless_downtime()
         if not despite_findings:
             await self._check_release(serving)
         serving = await self._sort_idle_first(serving)
         self._edit.save()
         try:
             for name in serving:
-                await self._restart(name, self._after)
+                workers = [unit for unit in self._installed[name].units if unit != WEB_UNIT]
+                await self._restart(name, self._after, workers)
         except ReleaseUnhealthy as failure:
             raise await self._go_back(failure) from None
         except BaseException:
@@ -255,8 +262,8 @@ class _VariableRollout:
         problems = await try_on_each(names, lambda name: machines.run_checked_step(name, check))
         return sort_idle_first(names, problems, machines.record.drained, await self._traffic.list_user_drains())
 
-    async def _restart(self, name: str, environment: bytes) -> None:
-        """Restart one machine with this environment.  Raises ReleaseUnhealthy, DeployUnfinished."""
+    async def _restart(self, name: str, environment: bytes, workers: Sequence[str] = ()) -> None:
+        """Restart a machine, and check the web server and `workers`.  Raises ReleaseUnhealthy, DeployUnfinished."""
 
         async def install() -> None:
             if name not in self._restarted:
@@ -264,13 +271,12 @@ class _VariableRollout:
             self._report(f"{name}: restarting the application")
             await self._install(name, environment, restarts=True)
 
-        workers = [unit for unit in self._installed[name].units if unit != WEB_UNIT]
         await restart_locked_machine(self._machines, self._traffic, name, install, [WEB_UNIT, *workers])
         if problem := await self._machines.try_step(name, _DeleteSavedFiles()):
             raise DeployUnfinished(f"{name} can't delete {settings_scripts.BEFORE}:\n{problem.text}")
 
     async def _install(self, name: str, environment: bytes, *, restarts: bool) -> None:
-        result = await self._machines.run_step(name, _InstallEnvironment(restarts), environment)
+        result = await self._machines.run_step(name, _InstallEnvironment(len(environment), restarts), environment)
         if result.status != 0:
             raise DeployUnfinished(f"{name} can't install {ENVIRONMENT}:\n{failure_output(result)}")
 
@@ -284,13 +290,15 @@ class _VariableRollout:
             lines.append("Your files had these values before this command, and keep them. Set others.")
         else:
             lines.append("Your files are as they were.")
-        for name in reversed(self._restarted):
+        for position, name in reversed(list(enumerate(self._restarted))):
             try:
+                # The workers are not checked: the new values may have been an attempt to repair one.
                 await self._restart(name, self._installed[name].environment)
             except FlightmodeError as second_failure:
                 cause = " ".join(line.strip("| ") for line in second_failure.message.splitlines()[:2])
                 lines.append(f"Going back has failed too: {cause}")
+                lines += [f"{other} still has the new values." for other in self._restarted[:position]]
                 lines.append("If several variables must change together, set them in one command.")
                 return AppChangeFailed("\n".join(lines), hint="flightmode provision")
-            lines.append(f"{name} has its previous values again, and is healthy.")
+            lines.append(f"{name} has its previous values again, and its web server is healthy.")
         return AppChangeFailed("\n".join(lines), hint="flightmode logs --app")

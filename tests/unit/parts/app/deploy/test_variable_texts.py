@@ -16,7 +16,9 @@ VALUES = ["a=b==", "it's", 'say "hi"', "$HOME", "${A}", "$${A:-b}", "${A:?x}", "
 
 
 @pytest.mark.parametrize("value", [*VALUES, "-----BEGIN\nkey\r\n-----END\n", "\t\x85\u2028"])
-@pytest.mark.parametrize("text", ["A=1", 'A=1\nB="old\n#lines" # why\n', "A=1\nB= # why", "B=1\nA=1\nB=2\n"])
+@pytest.mark.parametrize(
+    "text", ["A=1", 'A=1\nB="old\n#lines" # why\n', "A=1\nB= # why", "A=1\nB='x'# why", "B=1\nA=1\nB=2\n"]
+)
 def test_the_application_gets_a_secret_as_it_was_given(text: str, value: str) -> None:
     edited = edit_secrets_text(text, {"B": value})
     assert read_app_secrets(CONFIG, Path(), text=edited) == {"A": "1", "B": value}

@@ -15,6 +15,7 @@ from flightmode.config import parse_config
 from flightmode.config.text.machine_logins import render_config_files
 from flightmode.errors import AppChangeFailed, HostUnreachable, ReleaseMisconfigured, RequestWrong
 from flightmode.model.app.app_paths import DIRECTORY
+from flightmode.model.web.entry_overview import DRAIN_PATH
 from flightmode.operations.local.cluster_dir import load_cluster_dir
 from flightmode.parts.app.deploy.provision import check_settings
 from flightmode.parts.app.deploy.variables import rollout
@@ -192,11 +193,59 @@ def test_a_mistake_is_refused_without_its_value(shop: Shop, words: list[str], st
 
 def test_a_prompt_hides_the_secret_and_takes_no_part_of_a_key(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-    answers = iter(["hunter2", "-----BEGIN PRIVATE KEY-----"])
+    answers = iter(["hunter2", "-----BEGIN PRIVATE KEY-----", "k" * 4095])
     monkeypatch.setattr("getpass.getpass", lambda _: next(answers))
     assert env._read_secrets(["KEY"]) == {"KEY": "hunter2"}
     with pytest.raises(RequestWrong, match="takes one line"):
         env._read_secrets(["KEY"])
+    with pytest.raises(RequestWrong, match="may have cut"):
+        env._read_secrets(["KEY"])
+
+
+def test_an_edit_during_the_prompt_stays_pending(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    def read_secrets(names: list[str]) -> dict[str, str]:
+        shop.toml.write_text(SETTINGS.replace('"old"', '"pending"'))
+        return {"KEY": "one"}
+
+    monkeypatch.setattr(env, "_read_secrets", read_secrets)
+    assert ("also differ in MODE" in shop.types("set", "--secret", "KEY").err, shop.site.story) == (True, "")
+
+
+def test_a_secret_that_is_replaced_during_the_login_does_not_get_its_old_value_back(shop: Shop) -> None:
+    def replace_secret(*_: object, **__: object) -> None:
+        write_private(shop.secrets, "SIGNER=second\n")
+        shop.provision()
+
+    shop.flight.side_effect = replace_secret
+    assert "was edited during this command" in shop.types("set", "MODE=new").err
+    assert (shop.site.story, shop.list_work_for_provision()) == ("", [])
+
+
+def test_an_environment_that_a_broken_connection_has_cut_is_not_installed(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ams = shop.machines["ams"]
+    installed = ams.environment.read_bytes()
+    run = ams.run
+    monkeypatch.setattr(ams, "run", lambda command, stdin=None, **_: run(command, stdin and stdin[:40]))
+    assert shop.types("set", "MODE=new").status != 0
+    assert ams.environment.read_bytes() == installed
+
+
+def test_the_user_s_drain_of_the_other_machine_stops_the_change_before_it_begins(shop: Shop) -> None:
+    asyncio.run(shop.site.post_to("wit", DRAIN_PATH, {"machine": "fra"}))
+    assert "you have drained fra" in shop.types("set", "MODE=new").err
+    assert (shop.site.story, shop.toml.read_text(), shop.list_work_for_provision()) == ("", SETTINGS, [])
+
+
+def test_a_worker_that_crashes_with_any_values_does_not_stop_the_way_back(shop: Shop) -> None:
+    settings = f'{SETTINGS}[app.workers]\nmail = "send"\n'
+    shop.toml.write_text(settings)
+    shop.provision()
+    shop.site.crashing_workers = "a"
+    shop.machines["ams"].disk.program("bin/systemctl", "#!/bin/sh\necho MainPID=0")
+    assert shop.types("set", "MODE=new").status == AppChangeFailed.exit_status
+    assert (shop.toml.read_text(), shop.list_work_for_provision(), shop.site.drained) == (settings, [], set())
 
 
 def test_a_failure_on_the_second_machine_takes_both_machines_and_both_files_back(shop: Shop) -> None:
@@ -211,6 +260,19 @@ def test_a_machine_that_fails_with_the_old_values_too_goes_first_and_the_other_s
     shop.site.broken = {"fra"}
     assert "Going back has failed too" in shop.types("set", "MODE=new").err
     assert (shop.site.story, shop.toml.read_text()) == ("drain fra, restart fra, restart fra", SETTINGS)
+
+
+def test_a_failed_way_back_names_the_machine_that_keeps_the_new_values(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    happened = shop.site.happened
+
+    def break_at_restart(event: str) -> None:
+        shop.site.broken |= {"fra"} if event == "restart fra" else set()
+        happened(event)
+
+    monkeypatch.setattr(shop.site, "happened", break_at_restart)
+    assert "ams still has the new values" in shop.types("set", "MODE=new").err
 
 
 def test_a_finding_and_a_flight_stop_the_change_before_any_file_is_written(shop: Shop) -> None:
