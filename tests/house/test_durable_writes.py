@@ -24,6 +24,8 @@ EXCEPTIONS = {
         "parts/app/workers/provision/worker_exit_lease.sh": 1,
         "parts/app/workers/provision/monitoring.py": 1,
         "parts/app/workers/boot_hold.py": 1,
+        "parts/app/migration/hold.py": 1,
+        "parts/entry/haproxy/request_hold.py": 1,
         "parts/app/workers/lease_deadline_file.py": 2,
         "provision/adopt/start_cutover.sh": 1,
         "provision/packages/post_apt_hook.sh": 1,
