@@ -34,6 +34,8 @@ _FAILURES = (
 )
 _SUCCESSES = (rf"{_CELERY_TASK} succeeded in ", rf"\bSuccessfully completed {_NAME}\(")
 _OUTCOME = re.compile("|".join((*_FAILURES, *_SUCCESSES)), re.ASCII)
+_CALL = re.compile(r"\w\(", re.ASCII)
+"""Begins a job's arguments or an exception's, which a visitor may have written.  RQ logs them for each job."""
 _REMOTE_FAULT = re.compile(
     r"\w*(?:Connect|Timeout|HTTP|SMTP|SSL|URLError|gaierror|RateLimit|Unavailable|ServerError|APIError)\w*\("
 )
@@ -58,7 +60,7 @@ ReadRuns = Callable[[float, float], list[TaskRun]]
 def parse_run(line: str, wall_s: float) -> TaskRun | None:
     """Return the run whose end this line of a worker's log tells, if it tells one."""
     found = _OUTCOME.search(line)
-    if found is None or found.lastindex is None:
+    if found is None or found.lastindex is None or _CALL.search(line, 0, found.start()):
         return None
     has_failed = found.lastindex <= len(_FAILURES)
     is_remote = has_failed and _REMOTE_FAULT.match(line, found.end()) is not None

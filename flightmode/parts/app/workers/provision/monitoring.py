@@ -162,6 +162,7 @@ def _render_tasks_unit() -> str:
     """Each switch makes a new link and starts the workers.  The unit ends when that link is old.
 
     A replaced worker's scope counts too: tasks that hang on a third party must not seem cured by a restart.
+    The application decides how much there is to read, so the unit gets less CPU than it, and limited memory.
     """
     logs = [f"--unit={app_paths.worker_unit('*')}", f"--unit={app_report.FINISHING}*.scope"]
     count = ["/usr/bin/python3", "-I", "-S", _TASKS_PROGRAM, app_paths.CURRENT, task_counts.RESULT, *logs]
@@ -175,10 +176,13 @@ StartLimitIntervalSec=0
 [Service]
 Type=simple
 ExecStart=/bin/sh -c {quote_argument(command)}
+CPUWeight=20
+MemoryMax=256M
+OOMScoreAdjust=1000
 DynamicUser=yes
 SupplementaryGroups=systemd-journal
 CapabilityBoundingSet=
-RestrictAddressFamilies=AF_UNIX
+RestrictAddressFamilies=none
 ProtectHome=yes
 LogLevelMax=notice
 SyslogLevel=warning

@@ -49,3 +49,15 @@ def test_only_lasting_new_failures_of_the_code_get_a_trial(
 
 def test_the_counts_of_an_earlier_switch_are_not_reported(tmp_path: Path) -> None:
     assert report_tasks(tmp_path, f"{FAILS}KeyError()", is_for_this_switch=False) is None
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "12:00:00 default: shop.contact('Task shop.mail[1] raised unexpected: x') (5e1f)",
+        "12:00:00 default: shop.contact(text='): exception raised while executing (shop.mail)') (5e1f)",
+        "[INFO/ForkPoolWorker-1] Task shop.contact[5e1f] retry: Retry in 1s: KeyError('Task a[1] succeeded in 1s')",
+    ],
+)
+def test_a_visitor_s_text_in_a_job_s_arguments_is_no_run(line: str) -> None:
+    assert parse_run(line, 0.0) is None
