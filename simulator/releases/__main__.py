@@ -3,7 +3,7 @@
 import argparse
 
 import flightmode
-from flightmode.model.app.release_watch import WATCH_S
+from flightmode.model.app.release_watch import WATCH_S, Symptom
 from simulator.fast_dataclasses import thaw
 from simulator.releases.noise import BAD, Trouble
 from simulator.releases.run import Case, Run, is_right_end
@@ -28,7 +28,9 @@ def _play_slowness_and_tasks(seeds: range, watch_s: float) -> None:
         outcomes = {seed: WatchedRun(trouble, seed).play(watch_s) for seed in seeds}
         wrong = [seed for seed, outcome in outcomes.items() if (outcome.gone_s is None) == (trouble in BAD)]
         times_s = [outcome.gone_s for outcome in outcomes.values() if outcome.gone_s is not None]
-        _print_line(trouble, sum(outcome.trials for outcome in outcomes.values()), seeds, wrong, times_s)
+        trials = [symptom for outcome in outcomes.values() for symptom in outcome.trials]
+        title = f"{trouble} ({trials.count(Symptom.FAILED_TASKS)} trials for tasks)"
+        _print_line(title, len(trials), seeds, wrong, times_s)
 
 
 def main() -> None:

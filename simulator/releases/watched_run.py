@@ -28,7 +28,7 @@ _CANARY_S: Final = 2.0
 class WatchOutcome:
     gone_s: float | None
     """From the end of the deploy until all machines had the previous release for good.  None: the release stayed."""
-    trials: int
+    trials: tuple[Symptom, ...]
 
 
 def _choose_shape(trouble: Trouble, random: Random) -> Shape:
@@ -133,14 +133,14 @@ class WatchedRun:
         site = self._site
         record = self._deploy()
         deployed_s = site.now_s
-        trials = 0
+        trials: tuple[Symptom, ...] = ()
         while site.now_s < deployed_s + watch_s and may_have_trial(record, site.now_s):
             self._run(_REPORT_S)
             suspicion = find_suspicion(record.watch, site.overview, self._read_status(), site.now_s)
             if suspicion is None:
                 continue
-            trials += 1
-            record = open_trial(record, suspicion, order_id=str(trials), by="ams", wall_s=site.now_s)
+            trials += (suspicion.symptom,)
+            record = open_trial(record, suspicion, order_id=str(len(trials)), by="ams", wall_s=site.now_s)
             assert record.watch is not None
             assert record.order is not None
             verdict = self._try_previous(record.watch)

@@ -109,6 +109,8 @@ class ReleaseLab:
     seller: CertificateAuthority = field(default_factory=lambda: CertificateAuthority.create("seller"))
     visits: list[Visit] = field(default_factory=list)
     column: str = "price"
+    imports_tasks: bool = False
+    """Whether the web server loads Celery when it starts.  Only then can the release check list the tasks."""
     alerts_port: int = field(default_factory=free_port)
     alerts: list[str] = field(default_factory=list)
     deputy: Path = field(init=False)
@@ -178,7 +180,8 @@ class ReleaseLab:
     def commit(self, name: str, *, breaks: str = "never", migration: str = "SELECT 1", celery: bool = False) -> None:
         """Without `celery` the workers only sleep, so that a deploy is quick."""
         release = f"NAME = {name!r}\nBREAKS = {breaks!r}\nCOLUMN = {self.column!r}\nMIGRATION = {migration!r}\n"
-        files = {"shop.py": SITE, "migrate.py": MIGRATE, "release.py": release, f"static/{name}.css": name}
+        site = f"import tasks\n{SITE}" if self.imports_tasks else SITE
+        files = {"shop.py": site, "migrate.py": MIGRATE, "release.py": release, f"static/{name}.css": name}
         files |= {"job.py": JOB, "tasks.py": TASKS, "worker.sh": CELERY if celery else "exec sleep infinity"}
         commit(self.project, {"requirements.txt": "gunicorn\npsycopg[binary]\ncelery\npackaging\nredis\n", **files})
 

@@ -361,7 +361,7 @@ def test_the_cluster_carries_out_releases_and_takes_a_bad_one_back() -> None:
 @pytest.mark.parametrize(("breaks", "symptom"), [("speed", "took over"), ("tasks", "the task tasks.work failed")])
 def test_a_slow_release_and_one_whose_tasks_fail_are_gone_within_three_minutes(breaks: str, symptom: str) -> None:
     has_tasks = breaks == "tasks"
-    with founder() as me, (lab := ReleaseLab(me)).outside_services() as storage:
+    with founder() as me, (lab := ReleaseLab(me, imports_tasks=has_tasks)).outside_services() as storage:
         lab.describe(me, storage)
         me.does("provision", within_s=900.0)
         lab.deploy("good", celery=has_tasks)

@@ -28,6 +28,17 @@ class Symptom(StrEnum):
     FAILED_TASKS = "failed-tasks"
 
 
+class Misfit(StrEnum):
+    """Why the previous release may do harm of its own in a trial."""
+
+    SCHEMA = "schema"
+    """The deploy's migration was incompatible, or ran in a pause."""
+    NEW_TASKS = "new-tasks"
+    """It lacks a task of the new release, or the task has other parameters.  Its workers would discard that."""
+    UNKNOWN_TASKS = "unknown-tasks"
+    """The release check could not tell."""
+
+
 @dataclass(frozen=True, slots=True)
 class Suspicion:
     """What a trial must show to be better with the previous release."""
@@ -72,6 +83,7 @@ class ReleaseWatch:
     """Whether the last trial's verdict needs a repeat."""
     started_wall_s: float = 0.0
     """When the last order that restarts the application has ended."""
+    misfit: Misfit | None = None
 
 
 def is_watched(watch: ReleaseWatch | None, wall_s: float) -> bool:

@@ -9,6 +9,7 @@ from typing import Final
 from flightmode.errors import DeployUnfinished, HostUnreachable
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
+from flightmode.model.app.release_watch import Misfit
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import DeployTraffic, hurry_entries
 from flightmode.parts.app.deploy.failure_report import FailureReport, suggest_log_command, summarize_failure
@@ -107,11 +108,16 @@ class DeployRollout:
         try:
             await self._run_steps(inputs)
         except BaseException:
-            fits_schema = not self._incompatible and not is_schema_incompatible(machines.record, machines.present)
-            await self._hold.end(resumes_workers=fits_schema and not self.progress.switched)
+            await self._hold.end(resumes_workers=self._fits_old_release() and not self.progress.switched)
             raise
         await self._hold.end()
+        if not self._fits_old_release():
+            machines.misfit = Misfit.SCHEMA
         await self._end(release)
+
+    def _fits_old_release(self) -> bool:
+        """Whether the schema still does.  Without a hold, an incompatible change leaves no marker on the machine."""
+        return not self._incompatible and not is_schema_incompatible(self.machines.record, self.machines.present)
 
     async def _run_steps(self, inputs: DeployInputs) -> None:
         machines = self.machines

@@ -30,6 +30,7 @@ from flightmode.errors import (
 )
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
+from flightmode.model.app.release_watch import Misfit
 from flightmode.model.app.releases import PATH, ReleasesOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
@@ -97,6 +98,8 @@ class DeployMachines:
         """The machines that lack a file which `provision` installs, each with one such file."""
         self.left_out: Collection[str] = ()
         """These machines are locked if they answer, but not changed."""
+        self.misfit: Misfit | None = None
+        """What this deploy has found against an automatic return to the release that it replaces."""
         self.token = secrets.token_hex(8)
         """Identifies this deploy as the lock's owner."""
         self._keys = keys

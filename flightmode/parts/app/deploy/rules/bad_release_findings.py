@@ -8,7 +8,7 @@ from flightmode.health.customer_impact import has_no_primary
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.health.release_finding_codes import GoingBackFailed, PreviousReleaseFails, ReleaseHurts, ReleaseWentBack
-from flightmode.model.app.release_watch import WATCH_S, is_watched
+from flightmode.model.app.release_watch import WATCH_S, Misfit, is_watched
 from flightmode.model.app.releases import OrderKind, OrderOutcome, ReleasesRecord
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
@@ -18,6 +18,11 @@ from flightmode.parts.app.workers.rules.findings import list_app_machines
 
 _ALARM_S: Final = 3600.0
 """How long a trial that did not help stays among the findings.  One that did stays for a day."""
+_MISFITS: Final = {
+    Misfit.SCHEMA: "may not fit the migrated schema",
+    Misfit.NEW_TASKS: "would discard queued tasks that are new or have new parameters",
+    Misfit.UNKNOWN_TASKS: "may discard queued tasks, if any are new",
+}
 
 
 def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
@@ -32,7 +37,7 @@ def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
         describe_lasting_harm,
         find_lasting_slowness,
     )
-    from flightmode.parts.app.deploy.rules.task_comparison import find_failing_tasks
+    from flightmode.parts.app.deploy.rules.task_comparison import find_failing_tasks, have_failures_returned
 
     state = facts.state
     if state is None or has_no_primary(facts):
@@ -42,13 +47,15 @@ def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
     watch = record.watch
     apps = (machine.report for machine in list_app_machines(facts.evidence))
     reports = [app.tasks for app in apps if app and app.tasks and app.release == watch.release]
-    suspicions = (
-        find_failing_tasks(reports, watch.release, for_trial=False),
-        find_lasting_slowness(watch, entry.seen, facts.wall_s),
-    )
+    failures = find_failing_tasks(reports, watch.release, for_trial=False)
+    # After a trial, the machines compare with the minutes before their return, in which the release failed too.
+    if failures is None and watch.suspicion and have_failures_returned(watch.suspicion, reports):
+        failures = watch.suspicion
+    suspicions = (failures, find_lasting_slowness(watch, entry.seen, facts.wall_s))
     harms = (describe_lasting_harm(watch, entry.seen), *(each.reason for each in suspicions if each))
     if any(harms):
-        yield ReleaseHurts.build_finding("; ".join(filter(None, harms)))
+        caveat = f". Note that {watch.previous} {_MISFITS[watch.misfit]}" if watch.misfit else ""
+        yield ReleaseHurts.build_finding("; ".join(filter(None, harms)) + caveat)
 
 
 def check_last_trial(facts: HealthFacts) -> Iterator[Finding]:
@@ -110,7 +117,7 @@ def advise_on_watch(record: ReleasesRecord, wall_s: float, *, is_automatic: bool
     time_left = humanize_duration(watch.began_wall_s + WATCH_S - wall_s)
     text = f"the release {watch.release} is new, and is being watched for another {time_left}. "
     if is_automatic:
-        text += f"If pages fail or slow down, or tasks fail, the cluster tries {watch.previous} again"
+        text += f"If pages begin to fail, the cluster tries {watch.previous} again"
     else:
         text += "If it does harm, it does not go back by itself: see `alerts.rollback`"
     yield Finding("", Level.NOTE, text, "flightmode explain FM875")

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.health.reported_facts import DependencyState
-from flightmode.model.app.release_watch import ReleaseWatch, Suspicion, Symptom, is_watched
+from flightmode.model.app.release_watch import Misfit, ReleaseWatch, Suspicion, Symptom, is_watched
 from flightmode.model.app.task_counts import TaskReport
 from flightmode.model.monitoring.status import Status
 from flightmode.model.web.entry_overview import EntryOverview
@@ -18,6 +18,8 @@ from flightmode.parts.app.deploy.rules.task_comparison import find_failing_tasks
 
 _RETURNS_WITHIN_S: Final = 70.0
 """A symptom that comes back later than this after its release is more likely another outage."""
+_APPEARS_WITHIN_S: Final = 120.0
+"""The same for the first sign of slow pages or failing tasks.  Later ones only raise the alarm."""
 
 
 def read_task_reports(status: Status, release: str) -> dict[str, TaskReport | None]:
@@ -37,14 +39,27 @@ def find_suspicion(
         return None
     if reason := find_trial_reason(watch, overview, status, wall_s):
         return Suspicion(Symptom.ERRORS, reason)
+    since_start_s = abs(wall_s - watch.started_wall_s)
+    if since_start_s >= _APPEARS_WITHIN_S:
+        return None
     reports = [report for report in read_task_reports(status, watch.release).values() if report is not None]
-    slowness = find_lasting_slowness(watch, overview, wall_s)
-    earlier = watch.suspicion
-    if earlier and watch.awaits_repeat and abs(wall_s - watch.started_wall_s) < _RETURNS_WITHIN_S:
+    slowness = find_lasting_slowness(watch, overview, wall_s) if _may_try_for_speed(watch.misfit, status) else None
+    if watch.suspicion and watch.awaits_repeat and since_start_s < _RETURNS_WITHIN_S:
         # Another symptom's trial must wait, because it would restart the application.
-        return _find_repeat(earlier, slowness, reports)
-    suspicions = (find_failing_tasks(reports, watch.release, for_trial=True), slowness)
-    return next((each for each in suspicions if each and each.symptom not in watch.tried_symptoms), None)
+        return _find_repeat(watch.suspicion, slowness, reports)
+    failures = None if watch.misfit else find_failing_tasks(reports, watch.release, for_trial=True)
+    return next((each for each in (failures, slowness) if each and each.symptom not in watch.tried_symptoms), None)
+
+
+def _may_try_for_speed(misfit: Misfit | None, status: Status) -> bool:
+    """While another machine keeps the new release, a trial runs no old workers.
+
+    That is not enough if tasks are known to be new.  Their load may be what slows the pages.  The trial's machine
+    takes no tasks, so it would seem cured, and the rollback would discard them.
+    """
+    if misfit is Misfit.UNKNOWN_TASKS:
+        return sum(machine.known and bool(machine.release) for machine in status.app or ()) > 1
+    return misfit is None
 
 
 def _find_repeat(earlier: Suspicion, slowness: Suspicion | None, reports: Sequence[TaskReport]) -> Suspicion | None:

@@ -3,7 +3,7 @@
 Celery logs no successes by default, so a share of failures is often unknown.  The rules therefore compare failures
 per minute, and take successes as further evidence where there are any.
 
-A trial lets the previous release's workers take the queued tasks, and they discard those that they don't know.  So
+A trial restarts all machines twice, and lets the previous release's workers take the queued tasks.  So
 tasks get no trial if they have already run well with the new release, or if their exceptions tell of another service.
 A third party is then the likelier cause.
 """

@@ -36,6 +36,7 @@ from flightmode.parts.app.release.check.rules.finding import (
     list_definite_faults,
 )
 from flightmode.parts.app.release.check.rules.release_findings import (
+    find_task_misfit,
     judge_failed_entrypoint,
     judge_page_assets,
     judge_release,
@@ -222,14 +223,18 @@ def parse_facts(machine: str, output: str) -> ReleaseFacts:
 async def _compare_tasks(
     machines: DeployMachines, release: str, request: ReleaseProbeRequest, answers: Sequence[ReleaseFacts]
 ) -> list[ReleaseFinding]:
-    """If a new release has Celery, ask the running one which tasks it calls."""
+    """If a new release has Celery, ask the running one about its tasks.  This also sets `machines.misfit`."""
     running = find_running_release(machines.record, machines.present)
     holders = [machine.name for machine in machines.present if running in machine.built]
-    if running == release or not holders or all(facts.tasks is None for facts in answers):
+    if running == release:
         return []
-    request = replace(request, archive=f"{machines.instance.archives_dir}/{running}", is_alone=False)
-    result = await machines.run_step(holders[0], ProbeRelease(running, request))
-    return list(judge_removed_tasks(answers, parse_facts(holders[0], result.out)))
+    running_facts = ReleaseFacts()
+    if holders and any(facts.tasks is not None for facts in answers):
+        request = replace(request, archive=f"{machines.instance.archives_dir}/{running}", is_alone=False)
+        result = await machines.run_step(holders[0], ProbeRelease(running, request))
+        running_facts = parse_facts(holders[0], result.out)
+    machines.misfit = find_task_misfit(answers, running_facts, list(machines.config.app.workers.values()))
+    return list(judge_removed_tasks(answers, running_facts))
 
 
 def _clean_texts(value: object) -> object:

@@ -8,9 +8,7 @@ from typing import Any, cast
 import pytest
 
 from flightmode.alerts.rules.signals import AlertLevel, signals_from_status
-from flightmode.api.routes.build_status_response import build_cluster_status
 from flightmode.config import parse_config
-from flightmode.health.facts import CustomerEvidence, ExpectedReporters
 from flightmode.health.preflight import show_finding
 from flightmode.health.reported_facts import DependencyState
 from flightmode.model.app.deploy_record import DeployRecord
@@ -25,7 +23,7 @@ from flightmode.model.app.releases import (
     ReleasesRecord,
 )
 from flightmode.model.app.task_counts import TaskCounts, TaskReport
-from flightmode.model.monitoring.status import Status, StatusAppMachine, StatusTerm
+from flightmode.model.monitoring.status import Status, StatusAppMachine
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.model.web.page_answers import (
     OTHER_PAGES,
@@ -46,17 +44,12 @@ from flightmode.parts.app.deploy.rules.release_comparison import (
     is_rollback_automatic,
     order_by_customers,
 )
-from flightmode.parts.app.hooks.health import HOOKS
-from flightmode.parts.entry.state.rules.site_facts import SiteFacts
 from flightmode.store import codec
+from tests.unit.parts.app.deploy.watched_site import FAILING, PAGE, STATUS, WORKING, build_overview, build_status
 from tests.unit.parts.entry.overviews import WELL, heard, report
-from tests.unit.views import WALL_S, view
+from tests.unit.views import WALL_S
 
-PAGE = 7
 WATCH = ReleaseWatch("r2", "r1", WALL_S - 60, baseline=(PageBaseline(PAGE, good=300),))
-FAILING = AnswerCounts(errors=300, failed_groups=1, failed_slices=0xFFF)
-WORKING = AnswerCounts(good=300, served_groups=1)
-STATUS = Status(store_reachable=True, writes="ams", state=StatusTerm(1, "ams"))
 WENT_BACK = OrderOutcome(
     ReleaseOrder(OrderRequest("1", OrderKind.TRIAL, reason="300 of 300 failed"), "ams", WALL_S),
     WALL_S,
@@ -64,19 +57,6 @@ WENT_BACK = OrderOutcome(
     seen="0 of 90 failed",
 )
 WENT_FORWARD = replace(WENT_BACK, result=None, error=OrderError("FM1", "it fails too"))
-
-
-def build_overview(minute: AnswerCounts, latest: AnswerCounts | None = None, look: int = 0) -> EntryOverview:
-    """All customers reach web2."""
-    answers = EntryAnswers(str(look), 0.25, (PageAnswers(PAGE, (MachineAnswers("web2", minute, latest),)),), True)
-    return replace(WELL, entries=heard(report("web1"), report("web2", answers=answers), ago_s=0.0))
-
-
-def build_status(record: ReleasesRecord, minute: AnswerCounts = WORKING) -> Status:
-    entry = SiteFacts(build_overview(minute))
-    evidence = CustomerEvidence(ExpectedReporters(hooks=(HOOKS,)), entry=entry, releases=record)
-    about = view("wit")
-    return build_cluster_status(about, None, about.now_s, evidence)
 
 
 @pytest.mark.parametrize(

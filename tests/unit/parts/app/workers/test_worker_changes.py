@@ -106,6 +106,10 @@ def test_the_probe_tells_called_tasks_from_retired_ones(tmp_path: Path) -> None:
     assert facts.called_tasks == ["by-name", "tasks.called", "tasks.scheduled"]
     assert facts.tasks == ["by-name", "tasks.called", "tasks.retired", "tasks.scheduled"]
 
+    (tmp_path / "tasks.py").write_text(PROJECT["tasks.py"].replace("def called()", "def called(copies=1)"))
+    output = subprocess.run(words, cwd=tmp_path, env=variables, capture_output=True, text=True, check=True).stdout
+    assert len(set(parse_facts("ams", output).task_signatures).difference(facts.task_signatures)) == 1
+
 
 async def test_a_task_can_be_removed_only_after_its_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(monkeypatch, f'{WITH_ENTRY}workers = {{ mail = "celery worker" }}')

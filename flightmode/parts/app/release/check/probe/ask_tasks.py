@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import inspect
 import re
+from typing import Any
+from zlib import crc32
 
 from .loaded_process import LoadedProcess
 from .project_files import list_files
@@ -24,10 +27,15 @@ def ask_tasks(process: LoadedProcess) -> None:
     calls = _find_calls(process.given["PWD"])
     for app in apps:
         app.loader.import_default_modules()
-        tasks.update({name: task.__name__ for name, task in app.tasks.items() if not name.startswith("celery.")})
+        tasks.update({name: task for name, task in app.tasks.items() if not name.startswith("celery.")})
         calls.update(entry.get("task") for entry in (app.conf.beat_schedule or {}).values())
-    process.facts.called_tasks = sorted(name for name, function in tasks.items() if name in calls or function in calls)
+    process.facts.called_tasks = sorted(name for name, task in tasks.items() if name in calls or task.__name__ in calls)
     process.facts.tasks = sorted(tasks)
+    process.facts.task_signatures = sorted(_hash_signature(name, task) for name, task in tasks.items())
+
+
+def _hash_signature(name: str, task: Any) -> int:
+    return crc32(" ".join((name, *inspect.signature(task.run).parameters)).encode())
 
 
 def _find_calls(directory: str) -> set[str]:

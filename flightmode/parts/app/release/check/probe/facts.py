@@ -173,6 +173,8 @@ class ReleaseFacts:
     tasks: list[str] | None = None
     """The names of its Celery tasks.  None if they are unknown."""
     called_tasks: list[str] = field(default_factory=list)
+    task_signatures: list[int] | None = None
+    """A checksum of each Celery task's name and parameters.  None if they are unknown."""
     missing_driver: str = ""
     """The module that the application would need for DATABASE_URL, if the release lacks it."""
     has_async_engine: bool = False
