@@ -14,7 +14,7 @@ from flightmode.health.resource_trends import merge_with_history
 from flightmode.model.monitoring.resource_limits import LimitMeasurements, LimitsReport
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from tests.integration.postgres_server import Machine, Node
-from tests.integration.test_limits import Link, connected, follow
+from tests.integration.runbook_statements import Link, connected, follow
 from tests.wait import until
 
 pytestmark = pytest.mark.integration

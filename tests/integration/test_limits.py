@@ -3,8 +3,6 @@
 import asyncio
 import re
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import patch
 
@@ -19,27 +17,10 @@ from flightmode.operations.runbook_lookup import read_runbook_page
 from flightmode.postgres.limits import inodes_and_temp_files, measure_server_wide_usage
 from flightmode.postgres.limits.measure_per_database_usage import DatabaseLimits
 from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.integration.runbook_statements import Link, connected, follow
 from tests.wait import until
 
 pytestmark = pytest.mark.integration
-
-Link = psycopg.AsyncConnection[tuple[Any, ...]]
-
-
-@asynccontextmanager
-async def connected(node: Node, database: str = "postgres") -> AsyncIterator[Link]:
-    host, port = str(node.config.socket_dir), node.config.port
-    async with await psycopg.AsyncConnection.connect(
-        host=host, port=port, user="postgres", dbname=database, autocommit=True
-    ) as link:
-        yield link
-
-
-async def follow(link: Link, code: str, block: int = 0, pid: int = 0) -> None:
-    """Run the statements of one block of the runbook's text for this code."""
-    text = re.findall(r"```sql\n(.*?)```", read_runbook_page(code), re.DOTALL)[block]
-    for statement in text.replace("12345", str(pid)).split(";\n")[:-1]:
-        await link.execute(statement.encode())
 
 
 def judged(found: LimitMeasurements, code: str) -> str:
