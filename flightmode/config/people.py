@@ -77,7 +77,7 @@ class Alerts(Section):
     )
     rollback: Literal["in-flight", "always", "never"] = Field(
         default="always",
-        description="When a release of [app] with server errors, slow pages or failing tasks goes back by itself.",
+        description="When to roll back a release of [app] that has server errors, slow pages or failing tasks.",
     )
     domain_registries: str = Field(
         default="https://data.iana.org/rdap/dns.json",

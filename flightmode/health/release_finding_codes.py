@@ -5,7 +5,7 @@ from flightmode.health.finding_codes import Shortfall
 
 
 class ReleaseHurts(Shortfall):
-    """Since a deploy, pages fail or are slow, or tasks fail, clearly more than before it."""
+    """Since a deploy, there are clearly more server errors, slow pages or failed tasks than before it."""
 
     code = "FM875"
     hint = "flightmode rollback"

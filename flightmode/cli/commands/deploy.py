@@ -51,7 +51,7 @@ DespiteFindings = Annotated[
     bool, typer.Option("--despite-findings", help="Deploy despite broken or unsafe settings, or missing files.")
 ]
 Pause = Annotated[
-    bool, typer.Option("--pause", help="Show visitors the maintenance page, so that a migration may take any time.")
+    bool, typer.Option("--pause", help="Show visitors the maintenance page, so that the migration has no time limit.")
 ]
 FromImage = Annotated[
     str | None,
@@ -84,8 +84,9 @@ def deploy(
     """Perform a rolling deploy of a git commit or a container image.
 
     Each machine builds and checks the release, and one runs the migration. Then each in turn is drained, switched,
-    checked and undrained. A release that fails its health check is rolled back. The cluster performs these steps,
-    and the command reports progress. If interrupted, run it again.
+    checked and undrained. A release that fails its health check is rolled back. If the migration breaks the old
+    release, requests wait, and all machines switch at once. The cluster performs these steps, and the command
+    reports progress. If interrupted, run it again.
 
     With `app.image.dockerfile`, your docker or podman builds the commit on this computer.
 
@@ -129,7 +130,7 @@ def rollback(
         str | None,
         typer.Argument(
             metavar="[RELEASE]",
-            help="A kept release of `flightmode releases`, or the start of its name. Default: the previous one.",
+            help="A kept release from `flightmode releases`, or a prefix of its name. Default: the previous one.",
         ),
     ] = None,
     without: Without = None,

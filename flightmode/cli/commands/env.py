@@ -59,10 +59,10 @@ def set_variables(
     """Set variables and secrets, with one rolling restart.
 
     The command edits your flightmode.toml or your secrets file, checks the running release with the new values, and
-    restarts the application on one machine at a time. If it fails there, the machines and your files get the previous
+    restarts the application on one machine at a time. If that fails, the machines and your files get the previous
     values back. If interrupted, run it again.
 
-    One secret is all of standard input, without the last line break. Several secrets are one line each.
+    A single secret takes all of standard input, without the last line break. Several secrets take one line each.
     """
     pairs = _parse_assignments(assignments or [], secret_names or [])
     require_settable_names(_load_owner_directory(config).config, secret_names or [])
@@ -150,7 +150,7 @@ def _read_secrets(names: Sequence[str]) -> dict[str, str]:
     secrets = dict(zip(names, values, strict=True))
     for name, value in secrets.items():
         if not value:
-            # In a script, that is mostly a variable or a command that gave nothing.
+            # In a script, this usually comes from an unset variable or a failed command.
             raise _build_refusal(f"the value of {name} is empty. If you mean that, write {name}= and --not-secret")
     return secrets
 

@@ -41,7 +41,7 @@ def set_secrets_file(text: str, path: str) -> str:
 
 
 def _choose_edit(edits: Iterable[Callable[[], str]], wanted: dict[str, Any]) -> str:
-    """Return the first text that means exactly what is wanted.  TOML has many ways to write a table."""
+    """Return the first edit's text that parses to `wanted`.  TOML has many ways to write a table."""
     wanted["app"].setdefault("environment", {})
     for edit in edits:
         with suppress(ValueError, TOMLKitError):

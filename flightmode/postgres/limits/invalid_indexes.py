@@ -62,5 +62,5 @@ class InvalidIndex:
 
 
 async def read_invalid_indexes(link: Connection) -> list[InvalidIndex]:
-    """Return the first of them, with the unique ones before the others.  Raises PostgresError."""
+    """Return up to 20 invalid indexes, the unique ones first.  Raises PostgresError."""
     return [InvalidIndex(*row) for row in await query_rows(link, _INVALID)]

@@ -33,7 +33,7 @@ _CLOSE_STEPS: Final = 1000
 """A row that is further ahead of its sequence was probably put there on purpose."""
 _DAY_S: Final = 86400
 _INVALID_FOR_S: Final = 100.0
-"""An index must be invalid at three looks in a row, because a migration may be about to repair it."""
+"""An index must be invalid in three consecutive checks, because a migration may be about to repair it."""
 
 _VERSION: Final = """
 SELECT (SELECT sum(xmin::text::bigint) FROM pg_class WHERE relpersistence <> 't'),
@@ -148,7 +148,7 @@ class DatabaseLimits:
         return LimitMeasurements(deadlines=deadlines, hazards=off)
 
     async def _find_invalid_indexes(self, link: Connection) -> tuple[LimitHazard, ...]:
-        """This runs at each look, because a build that fails changes nothing that `_VERSION` reads."""
+        """This runs in every check, because a build that fails changes nothing that `_VERSION` reads."""
         texts = {self._object_key(each.oid): each.describe(self._where) for each in await read_invalid_indexes(link)}
         return tuple(
             LimitHazard(LimitKind.INVALID_INDEX, key, text, self._oid, _INVALID_FOR_S) for key, text in texts.items()

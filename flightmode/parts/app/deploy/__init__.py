@@ -35,6 +35,7 @@ When a step fails
   machine fails its health check.  It is still drained, so it is switched back first, and undrained.  Then the first
   machine is drained, switched back and undrained.  A third one is never touched, and the migration is not undone.  The
   command ends with ReleaseUnhealthy.  If the old release fails too, the machines on which the new one works keep it.
+  After an incompatible migration, the new release stays on all machines if its web server is healthy on any.
 
   An exception is not the release's fault: a machine was lost, or a drain was refused.  The run stops where it is.
 
@@ -64,6 +65,6 @@ Reading order
   lagging_machines.py  the catch-up
   restart.py           a restart of the current release
   provision/           applies changed settings and secrets, with such a restart
-  variables/           `flightmode env`, which does only that for single variables
+  variables/           `flightmode env`, which applies single variables in the same way
   staging/, run/, ci/  `deploy --staging`, `flightmode run` and the secret for CI
 """

@@ -57,7 +57,7 @@ class FailureReport:
     has_run_entrypoint: bool = False
     """Whether the release check has run the image's ENTRYPOINT."""
     incompatible: str = ""
-    """What the migration has committed that the old release doesn't fit."""
+    """The incompatible changes that the migration has committed."""
 
     def build_error(self) -> FlightmodeError:
         """Return the error with which the command ends."""
@@ -167,9 +167,9 @@ class FailureReport:
             lines.append(f"{machine.name} has {machine.current or 'no release'}{ending}")
         if keeps_failed_release(self.machines.record, self.machines.present, progress):
             lines.append("It was not taken back, because it serves pages, and the old release may not fit the schema.")
-            lines.append("Deploy a repair. To go back in spite of that, run `flightmode rollback`.")
+            lines.append("Deploy a fix. To go back anyway, run `flightmode rollback`.")
         elif self.incompatible:
-            lines.append(f"A committed migration {self.incompatible}, so the old release may fail. Deploy a repair.")
+            lines.append(f"A committed migration {self.incompatible}, so the old release may fail. Deploy a fix.")
         return lines
 
 

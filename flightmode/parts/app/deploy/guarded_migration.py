@@ -30,7 +30,7 @@ from flightmode.parts.entry.haproxy.request_hold import LEASE_S
 from flightmode.process.background_tasks import start_reported_task
 
 MIGRATION_HOLD_S: Final = 15.0
-"""How long requests wait for the rest of a migration.  After that, most pages are better off with the old release."""
+"""How long requests wait for the rest of a migration.  After that, the old release serves what it still can."""
 SWITCH_HOLD_S: Final = 30.0
 """How long they wait for the new release to start."""
 _DRAINS_S: Final = (1.0, 1.0, 3.0)
@@ -59,7 +59,7 @@ class DeployHold:
         return self._renewal is not None and not self._renewal.done() and _now_s() < self._deadline_s
 
     async def begin(self, within_s: float = MIGRATION_HOLD_S) -> Problem | None:
-        """Stop the tasks and the requests, unless they are stopped.  A hold ends `within_s` from now."""
+        """Pause the workers and hold the requests, unless that is done.  A hold expires `within_s` from now."""
         if not self.is_held:
             # A hold that has reached its limit may still be telling the machines so.
             if self._renewal is not None:
@@ -81,7 +81,7 @@ class DeployHold:
         return None
 
     async def end(self, *, resumes_workers: bool = False) -> None:
-        """Let the requests go on.  If a machine can't be told, its hold runs out."""
+        """Release the requests.  On an unreachable machine, the hold expires."""
         if self._renewal is not None:
             self._renewal.cancel()
             await asyncio.wait([self._renewal])
@@ -109,7 +109,7 @@ class DeployHold:
         for number, drain_s in enumerate(drains_s, 1):
             step = ChangeHold("pause" if self.is_pause else "hold", drain_s)
             try:
-                # The other machines hold meanwhile, so a silent one can't be awaited until its link gives up.
+                # The other machines hold requests meanwhile, so don't wait for a silent one's link to time out.
                 async with asyncio.timeout(drain_s + LEASE_S):
                     results = await run_on_each(machines.present_names, partial(machines.run_step, step=step))
             except TimeoutError:
@@ -193,7 +193,7 @@ class GuardedMigration:
         return find_problem(result)
 
     async def _read_events(self, migration: asyncio.Task[object]) -> str | None:
-        """Return the guard's next words.  None: the migration has ended, or its machine is too old for a guard."""
+        """Return the guard's new events.  None: the migration has ended, or its machine is too old for a guard."""
         step = ReadMigrationEvents(self._guard, len(self._seen))
         reading = asyncio.create_task(self._machines.run_step(self._name, step))
         try:
@@ -229,7 +229,7 @@ class GuardedMigration:
                 machines.report(Caution(f"{self._name}: {event.text}."))
 
     async def _hold_for(self, event: MigrationEvent) -> int:
-        """Return the answer for the guard.  Holds are counted, because the migration's code can forge events."""
+        """Return what to write into the grant file.  Holds are limited, because a migration can forge events."""
         self._holds += 1
         if self._holds > MOST_TRIES:
             return REFUSAL

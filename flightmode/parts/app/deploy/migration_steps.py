@@ -43,7 +43,7 @@ class Migrate(LockedStep):
     release: Release
     attempt: Annotated[str, Field(pattern=rf"^{RELEASE_NAME}\.[0-9]+$")]
     guard: RunId = ""
-    """Empty if the migration needs no guard, because there are no customers."""
+    """Empty if the migration needs no guard: in a pause, or if there are no customers."""
     is_paused: bool = False
     """Whether the user has declared a pause.  Then no lock has a time limit, and all machines switch at once."""
 
@@ -53,7 +53,7 @@ class Migrate(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class ReadMigrationEvents(ConcurrentStep):
-    """Wait a few seconds for the guard to say something, and print what follows the bytes that were seen."""
+    """Wait up to 3 s for the events file to grow beyond `seen_bytes`, and print the new part."""
 
     guard: RunId
     seen_bytes: Annotated[int, Field(ge=0)]

@@ -83,7 +83,8 @@ class ReleaseChange:
     def choose_rollback_release(self, named: str = "", *, is_chosen: bool = False) -> str:
         """Return the release to go back to.  If an order has `named` one, it is never an earlier one.
 
-        That must be the previous release, unless the user has chosen it.  Raises NoEarlierRelease, ChangeUnsettled.
+        With `is_chosen`, the user has typed `named`, which may be any kept release.
+        Raises NoEarlierRelease, ChangeUnsettled.
         """
         self.machines.refuse_disputed_record()
         record = self.machines.record

@@ -59,7 +59,7 @@ _CHECK_ALL_UNITS: Final = (
     DeployStepKind.SWITCH,
     DeployStepKind.CHECK_WORKERS,
 )
-"""These steps also fail for a worker alone."""
+"""These steps also fail if the web server is healthy, and only a worker is not."""
 
 Judge = Callable[[Sequence[str], Sequence[str]], Awaitable[str]]
 """Takes the switched machines and the others.  Returns why the switch must be undone, or an empty text."""
@@ -88,7 +88,7 @@ class DeployRollout:
     _crash_findings: Sequence[ReleaseFinding] = ()
     _hold: DeployHold = field(init=False)
     _incompatible: str = ""
-    """What this run's migration has committed that the old release doesn't fit."""
+    """The incompatible changes that this run's migration has committed."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -116,7 +116,7 @@ class DeployRollout:
         await self._end(release)
 
     def _fits_old_release(self) -> bool:
-        """Whether the schema still does.  Without a hold, an incompatible change leaves no marker on the machine."""
+        """Whether the old release still fits the schema.  Without a hold, an incompatible change leaves no marker."""
         return not self._incompatible and not is_schema_incompatible(self.machines.record, self.machines.present)
 
     async def _run_steps(self, inputs: DeployInputs) -> None:
@@ -133,7 +133,7 @@ class DeployRollout:
                 await machines.read_state()
 
     async def _mark_serving(self, problems: Problems) -> Problems:
-        """Return a `ServingProblem` for each of these machines whose web server is healthy."""
+        """Turn the problem of each machine whose web server is healthy into a `ServingProblem`."""
         machines = self.machines
         check = CheckHealth(0.0, is_steady=False, units=(machines.instance.web_unit,))
         down = await try_on_each(tuple(problems), lambda name: machines.run_checked_step(name, check))
@@ -375,7 +375,7 @@ class DeployRollout:
             return await machines.run_checked_step(name, StopApplication())
         machines.report(f"{name}: {'going back to' if self.progress.failure else 'starting'} {release}")
         is_first_start = self.progress.failure is None and is_unstarted(machines.record, machines.present)
-        # The way back has no CHECK_WORKERS.
+        # After a failure there is no CHECK_WORKERS, so the switch itself must wait for the workers.
         hands_over = self.progress.failure is None and machines.seen[name].has_workers
         result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start, hands_over=hands_over))
         problem = machines.read_check_result(name, result) or self._check_assets(result.out)

@@ -32,7 +32,7 @@ class Switch(LockedStep):
     ends_hold: bool = False
     """Whether requests are held.  Then the web server starts first, and the hold ends as soon as it answers."""
     hands_over: bool = False
-    """Whether a later `CheckHealth` sees to it that the workers stay up."""
+    """Whether a later `CheckHealth` checks that the workers stay up, so that this step need not wait."""
 
     def render_change(self, config: Config) -> str:
         return switch_release(
@@ -109,7 +109,7 @@ def switch_release(
 
 
 def _stop_held_web_server(at: AppInstance) -> str:
-    """Customers wait meanwhile.  Their requests have ended, so only a stream would keep the server for `stop_s`."""
+    """Stop it within a second, because requests are held.  Otherwise an open stream would delay it for `stop_s`."""
     return f"""starts_alone=true
 timeout {_HELD_STOP_S} systemctl stop {at.web_unit} || systemctl kill --signal=KILL {at.web_unit} || :"""
 

@@ -99,7 +99,7 @@ class DeployMachines:
         self.left_out: Collection[str] = ()
         """These machines are locked if they answer, but not changed."""
         self.misfit: Misfit | None = None
-        """What this deploy has found against an automatic return to the release that it replaces."""
+        """Why an automatic rollback to the previous release would be unsafe, if this deploy has found a reason."""
         self.token = secrets.token_hex(8)
         """Identifies this deploy as the lock's owner."""
         self._keys = keys

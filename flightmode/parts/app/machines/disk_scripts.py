@@ -72,7 +72,7 @@ def prune_releases(instance: AppInstance, keep: Iterable[str], *, keeps_images: 
 
 
 def _prune_images(instance: AppInstance) -> str:
-    """Remove from podman's store what no release needs."""
+    """Remove the images that no release needs from podman's store."""
     return f"""if [ -d {instance.image_store_dir} ] && [ -f {instance.prune_images_script} ]; then
     sh {instance.prune_images_script} || echo "old images could not be removed from {instance.image_store_dir}" >&2
 fi"""

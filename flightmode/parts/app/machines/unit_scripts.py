@@ -55,7 +55,7 @@ def check_health(
 
     With `is_steady`, the units of an application with workers must also stay up for `_STEADY_S`.  `units` replaces
     those of [app].  `since` is a shell word for the Unix time from which a failed unit's log is printed.
-    A check that `hands_over` does not wait for the rest of that time, and leaves it to one that `takes_over`.
+    A check that `hands_over` returns as soon as all is healthy.  One that `takes_over` waits for the remaining time.
     """
     handover_file = f"{config.app.instance.deploy_dir}/steady"
     site = site_of(config)

@@ -6,18 +6,18 @@ relays those connections to the machine's proxy.  So it works with any tool and 
 Locks
   The guard asks PostgreSQL who waits for whom.  A migration behind which nobody waits is left alone.  One that waits
   for a lock while customers queue behind it *gives way*: the guard cancels the statement, and rolls the transaction
-  back.  When the transactions in its way have ended, it sends the same messages again.  The tool notices only a delay,
-  because the guard checks that the responses which the tool has already got are still the same.  A migration that
-  keeps customers waiting for `app.lock_timeout_s` is rolled back for good.
+  back.  When the blocking transactions have ended, it replays the same messages.  The tool notices only a delay.  If a
+  response differs from the one that the tool has already received, the guard stops the migration instead.  It also
+  stops one that keeps customers waiting for `app.lock_timeout_s`.
 
 Incompatible changes
-  After each ALTER or DROP, the guard compares the catalog with that of the migration's start.  If the running release
-  would fail on the new schema, the transaction must wait for a *hold*: all workers are paused, and new requests wait in
-  the entries' schedulers.  A request that was under way may be stuck behind the transaction, which then gives way as
-  above.  After the commit, the hold lasts until all machines have switched, which they do at the same time.
+  After each ALTER, DROP, DO or CALL, and before a COMMIT, the guard compares the catalog with the one from before the
+  migration.  If the running release could fail on the new schema, the transaction must wait for a *hold*: all workers
+  are paused, and new requests wait in the entries' schedulers.  A running request may be blocked by the transaction,
+  which then gives way as above.  After the commit, all machines switch at once, and each then ends its hold.
 
   The guard asks for a hold by appending an event to a file.  The deploy (`../deploy/guarded_migration.py`) reads that
-  file, makes the hold, and writes the request's number into a second file.
+  file, begins the hold, and grants it by writing the event's number into a second file.
 
 After a crash
   If the guard dies, its connections close, and PostgreSQL rolls back.  If the deploy dies, the guard gives up waiting
@@ -28,7 +28,7 @@ Reading order
   rules/locks.py       when a migration gives way or is stopped
   rules/schema.py      which changes are incompatible
   guard.py             runs the command, and applies the rules.  `daemon/migration_guard.py` is its process
-  session.py           relays one connection, and repeats its transaction from a rules/transcript.py
+  session.py           relays one connection, and replays its transaction, which rules/transcript.py has recorded
   hold.py, events.py   the guard's side of a hold, and what it tells the deploy
   lock_watch.py        asks PostgreSQL for the waits
   rules/redirection.py points the variables to the guard

@@ -8,16 +8,17 @@ from typing import Final
 STOPPED: Final = "flightmode has stopped the migration: "
 """Begins the guard's last lines of output.  The rest of that line is the cause, and further lines are the remedy."""
 REFUSAL: Final = -1
-"""Stands in the grant file if no hold can be made."""
+"""The content of the grant file if requests can't be held."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuardSettings:
-    """The guard's argument."""
+    """The guard's settings, which it gets as JSON on its command line."""
 
     proxy_host: str
     proxy_port: int
     budget_s: float
+    """`app.lock_timeout_s`."""
     fallback_option: str
     """The part of PGOPTIONS that is meant for connections which bypass the guard."""
     can_hold: bool
@@ -26,7 +27,7 @@ class GuardSettings:
 
 
 class EventKind(StrEnum):
-    """What the guard says."""
+    """What the guard tells the deploy.  NEWS is a line of progress, and CAUTION a warning."""
 
     HOLD = "hold"
     RELEASE = "release"
@@ -44,14 +45,14 @@ class MigrationEvent:
     kind: EventKind
     text: str = ""
     number: int = 0
-    """Counts the holds."""
+    """The serial number of the latest request for a hold."""
 
     def encode(self) -> str:
         return json.dumps(asdict(self))
 
 
 def parse_event(line: str) -> MigrationEvent | None:
-    """Return None for a line that is no event."""
+    """Return None for a line that is not a valid event."""
     try:
         fields = json.loads(line)
         return MigrationEvent(EventKind(fields["kind"]), str(fields["text"])[:1000], int(fields["number"]))
@@ -61,6 +62,6 @@ def parse_event(line: str) -> MigrationEvent | None:
 
 def find_stop(output: str) -> tuple[str, str] | None:
     """Return the cause and the remedy, if the guard has stopped the migration that printed this."""
-    _, mark, said = output.rpartition(STOPPED)
-    cause, _, remedy = said.partition("\n")
+    _, mark, message = output.rpartition(STOPPED)
+    cause, _, remedy = message.partition("\n")
     return (cause, remedy) if mark else None

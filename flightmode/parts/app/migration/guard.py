@@ -23,7 +23,7 @@ from flightmode.parts.app.migration.session import MigrationSession, Peer, Sessi
 
 _WATCH_WITHIN_S: Final = 60.0
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
-_ROLLED_BACK: Final = "That transaction was rolled back. Any that the migration had committed before it stay."
+_ROLLED_BACK: Final = "That transaction was rolled back. The migration's earlier transactions stay committed."
 _PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
 _UNGUARDED: Final = "so customers are not protected from it. See docs/how-to/migrations.md"
 
@@ -34,9 +34,9 @@ class _Watched:
 
     session: MigrationSession
     blocking_since_s: float | None = None
-    """Since when customers wait behind its locks."""
+    """When customers began to wait behind its locks."""
     in_the_way: list[LockWait] = field(default_factory=list)
-    """What it waited for at its last verdict."""
+    """The locks that it was waiting for when it was last interrupted."""
     first_try_s: float = 0.0
 
 
@@ -91,7 +91,7 @@ class MigrationGuard:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         client = Peer(reader, writer)
-        # Whoever has closed the connection, the command reports that.
+        # If either side closes the connection, the migration's command reports the error.
         with closing(writer), suppress(EOFError, OSError):
             first = await client.read(has_kind=False)
             while first.body in (messages.TLS_CODE, messages.GSS_CODE):
@@ -146,7 +146,7 @@ class MigrationGuard:
         return Peer(*await asyncio.open_connection(self._settings.proxy_host, self._settings.proxy_port))
 
     async def _send_cancel(self, cancel: Message) -> None:
-        """The proxy closes the connection when it has passed the cancel on."""
+        """Return when the proxy has forwarded the cancel request, which it shows by closing the connection."""
         proxy = await self._connect()
         with closing(proxy.writer):
             proxy.send(cancel)
@@ -178,7 +178,7 @@ class MigrationGuard:
         state = TransactionState(
             None if since_s is None else now_s - since_s,
             Obstacle.HOLD if session.waits_for_hold and held_since_s is None else locks.find_obstacle(own_waits),
-            # New IDs would differ in a repetition, which stops the migration.
+            # After an incompatible commit, the migration must finish.  A replay would get other IDs, and stop it.
             session.transcript.is_repeatable
             and not (self._hold.is_incompatible and session.transcript.has_changed_rows),
             self._hold.is_incompatible,
@@ -204,7 +204,7 @@ class MigrationGuard:
             EventKind.NEWS, f"the migration gives way to customers, until PostgreSQL's process {pids} is done"
         )
         transactions = {wait.blocker_transaction for wait in in_the_way}
-        # The first wait behind autovacuum may have been too short to cancel it.
+        # Don't wait for autovacuum to finish.  PostgreSQL cancels it only for a session that waits for its lock.
         if locks.find_obstacle(in_the_way) is Obstacle.LOCK:
             self._watch.awaited |= {wait.blocker_transaction for wait in in_the_way if not wait.is_vacuum}
         await asyncio.sleep(locks.compute_backoff_s(session.tries))
@@ -213,7 +213,7 @@ class MigrationGuard:
                 return
             await asyncio.sleep(POLL_S)
         cause = f"it could not get its lock without making customers wait, because of PostgreSQL's process {pids}"
-        raise MigrationStopped(cause, "Find that long transaction with `flightmode queries`, and deploy after its end.")
+        raise MigrationStopped(cause, "Find that long transaction with `flightmode queries`, and deploy when it ends.")
 
 
 async def _run_command(command: Sequence[str], variables: Mapping[str, str]) -> int:

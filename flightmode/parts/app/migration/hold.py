@@ -15,7 +15,7 @@ _NAMED_CHANGES: Final = 3
 
 
 class MigrationStopped(Exception):
-    """The transaction must be rolled back for good."""
+    """The transaction must be rolled back, and not retried."""
 
     def __init__(self, cause: str, remedy: str) -> None:
         super().__init__(cause)
@@ -33,7 +33,7 @@ class GuardHold:
         self._asked_s: float | None = None
         self.granted_s: float | None = None
         self.is_incompatible = False
-        """Whether an incompatible change has been committed.  Then the hold is the deploy's to end."""
+        """Whether an incompatible change has been committed.  Then only the deploy ends the hold."""
 
     def tell(self, kind: EventKind, text: str = "") -> None:
         """Send the deploy an event."""

@@ -24,7 +24,7 @@ LEFT JOIN pg_catalog.pg_stat_activity blocker ON blocker.pid = blocking.pid
 WHERE NOT wanted.granted"""
 _TRANSACTIONS: Final = "SELECT DISTINCT virtualtransaction FROM pg_catalog.pg_locks"
 _PIN: Final = "SELECT pg_catalog.pg_advisory_lock_shared(pg_catalog.hashtext('flightmode migration guard'))"
-"""Keeps a server of the proxy's pool, which the customers behind a lock would otherwise fill."""
+"""Pins a server connection in the proxy.  Customers who queue behind a lock could otherwise take the whole pool."""
 
 
 class LockWatch:

@@ -1,7 +1,7 @@
 """Relays one connection of a migration to the proxy, and rolls back and repeats its transaction when it must give way.
 
-One task forwards the client's messages, a request at a time.  Another reads the response, and keeps its end back until
-the catalog is checked.  So the guard can send statements of its own between two of the client's.
+One task forwards the client's messages, a request at a time.  Another reads the response, and withholds its last
+messages until the catalog is checked.  So the guard can send statements of its own between two of the client's.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class SessionContext:
 
 
 class _Interrupted(Exception):
-    """The guard's verdict is due.  The server is ready for a query."""
+    """The transaction must now give way or stop.  The server is ready for a query."""
 
 
 class MigrationSession:
@@ -146,7 +146,7 @@ class MigrationSession:
     async def _hold_before_commit(self, statement: str) -> None:
         """Wait for a hold if this statement is about to commit an incompatible change.
 
-        One that commits its own changes leaves no moment for a look at the catalog, so its text decides.
+        A statement in autocommit mode commits before the catalog can be compared, so its text decides.
         """
         hold = self._context.hold
         is_in_block = self._status != messages.IDLE
@@ -210,7 +210,7 @@ class MigrationSession:
             self.tries = 0
 
     async def _receive(self, request: Request) -> None:
-        """Read the rest of the response, and keep its end back."""
+        """Read the rest of the response, and withhold its last messages from the client."""
         while True:
             message = await self._read_response(request)
             self._kept_back.append(message)
@@ -220,7 +220,7 @@ class MigrationSession:
                 # The server has ignored the Sync, and waits for another.
                 request.is_complete &= not self._is_extended
                 self._may_forward.set()
-            # While the client may send, it may also be waiting for this.
+            # A client that has not finished its request may be waiting for these messages, as after a Flush.
             if self._may_forward.is_set() or len(self._kept_back) >= _KEPT_BACK_MESSAGES:
                 self.transcript.is_repeatable &= not (request.may_commit and request.is_complete)
                 await self._deliver()
@@ -269,7 +269,7 @@ class MigrationSession:
         await self._client.writer.drain()
 
     async def _run_own(self, *sent: Message) -> str:
-        """Send a request of the guard's, and return its one value, if it has any.  Raises MigrationStopped."""
+        """Run one of the guard's own requests, and return its single value, if any.  Raises MigrationStopped."""
         self._server.send(*sent)
         value = ""
         while (message := await self._read_server()).kind != messages.READY:
@@ -283,7 +283,7 @@ class MigrationSession:
     # The schema
 
     async def _check_schema(self) -> None:
-        """Wait for a hold if the transaction has become incompatible, and give the hold up if it ends otherwise."""
+        """Wait for a hold if the transaction has an incompatible change.  Release it if none is committed."""
         hold = self._context.hold
         tags = self._tags
         self._tags = []
@@ -363,7 +363,7 @@ class MigrationSession:
             self._may_forward.set()
 
     async def _repeat_request(self, request: Request) -> None:
-        """Send it, and compare as much of its response as the client has got."""
+        """Send the request again, and compare the part of its response that the client has received."""
         self._tags = []
         self._is_running = True
         self._server.send(*request.messages)

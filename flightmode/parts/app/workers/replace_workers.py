@@ -129,7 +129,7 @@ def _awaits_restart(unit: str) -> bool:
 def pause_workers(settings: WorkerSettings, units: list[str]) -> list[RunningWorker]:
     """Keep the workers from taking tasks until their pause markers are removed (`RESUME_WORKERS` in `steps.py`).
 
-    A singleton that takes no tasks, such as a scheduler, runs on.  Returns the workers that finish in place.
+    A singleton that takes no tasks, such as a scheduler, runs on.  Returns those that finish inside their unit.
     """
     paused = [unit for unit in units if not _is_singleton(unit) or _takes_tasks(unit)]
     for unit in paused:

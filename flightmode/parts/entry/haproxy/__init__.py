@@ -12,7 +12,7 @@ The way of a request
   4. nginx has no port.  HAProxy sends it requests for static files, and bodies that are large or of unknown
      length, which it collects before the application gets them.
 
-The controller's loop, every 5 seconds, and faster while a command waits.  Then a node also announces a drain at once.
+The controller's loop, every 5 seconds, and faster while a command waits.  A new drain then wakes it at once.
   1. It updates the *plan*, from which haproxy.cfg is rendered, with the files from `provision` and the nodes' orders.
      `haproxy -c` validates each new configuration.  If that fails, the previous one stays.
   2. It sets drains and maintenance mode by runtime commands.  New settings and certificates need a reload, during which

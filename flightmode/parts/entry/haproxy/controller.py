@@ -107,7 +107,7 @@ class EntryController:
             await self._nodes.close()
 
     def _watch_wishes(self) -> None:
-        """While a command waits, have the nodes end this loop's pause as soon as they have its drain."""
+        """While a command waits, long-poll the nodes, so that its drain wakes this loop at once."""
         if self._orders is not None and is_still_awaited(self._now_s() - self._awaited_s):
             urls = [url for url in self._settings.nodes if url not in self._settings.witnesses]
             self._nodes.watch_wishes(urls, self._orders.wishes_revision, self.wake)

@@ -49,7 +49,7 @@ class EntryReportSender:
                 self._posts[url] = start_reported_task(self._post_to_node(url, body, url not in witnesses))
 
     def watch_wishes(self, urls: Sequence[str], known: int, on_news: Callable[[], None]) -> None:
-        """Keep a request waiting at each node for a few seconds.  Call `on_news` once for wishes other than `known`.
+        """Long-poll each node.  Call `on_news` once for each revision of the wishes that is newer than `known`.
 
         The wishes themselves come only with the answer to the next report.
         """

@@ -3,8 +3,9 @@
 A deploy sends this file to the machine, where the system's Python runs `main` as root.  So it imports only the standard
 library.  A hold or a pause lasts for `LEASE_S` unless it is renewed, so it ends even if the deploy dies.
 
-The scheduler does the holding.  Two variables in HAProxy have a Unix time: until the first, it sends requests to the
-scheduler although the application fails its checks, and until the second, it shows the maintenance page.
+The scheduler does the holding.  Two of HAProxy's variables each contain a Unix time.  Until `HELD_UNTIL`, HAProxy sends
+requests to the scheduler even if the application fails its checks.  Until `PAUSED_UNTIL`, it shows the maintenance
+page.
 """
 
 import fcntl

@@ -140,7 +140,7 @@ class ReleaseRoutes:
             if len(chunk) > CHUNK_BYTES:
                 raise RequestWrong(f"one request may have at most {CHUNK_BYTES} bytes")
         if offset == 0:
-            # An order will follow.  They load meanwhile, and then don't compete with its conductor.
+            # An order will follow.  If the runners start now, they don't compete with its conductor for the CPU.
             self.wake_runners()
         async with self._uploading:
             received = await asyncio.to_thread(self.archives.append_chunk, digest, offset, size, bytes(chunk))

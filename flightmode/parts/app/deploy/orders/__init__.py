@@ -7,7 +7,7 @@ The terms
   runner     the remote executor: a process on each of the application's machines, which runs the conductor's
              steps as root.  It takes no shell commands, but only a fixed list of steps with validated fields.
   catch-up   reconciliation: an order that gives the wanted release to the machines that lack it, with no migration
-  trial      a canary rollback: an order that rolls back one machine, and the others only if that ends the errors
+  trial      a tentative rollback, which is undone unless it ends the errors, slow pages or failing tasks
 
 The flow
   1. `flightmode deploy` uploads the release's archive to the database nodes, and posts the order to one of them.
@@ -39,7 +39,7 @@ After a crash
     is given up if no other machine has begun to switch, because the lost one may still be migrating.
 
 Reading order
-  commands.py        `deploy`, `rollback`, `releases` and `restart --app`, for the owner and for CI
+  commands.py        `deploy`, `rollback` and `releases`, for the owner and for CI, and the owner's `restart --app`
   client.py          submits an order and watches it.  upload.py sends the archive
   conductor_duty.py  the duty `releases`
   conductor.py       carries out each kind of order.  `daemon/release_conductor.py` is its process

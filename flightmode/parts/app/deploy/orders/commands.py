@@ -1,4 +1,4 @@
-"""`flightmode deploy`, `rollback`, `releases` and `restart --app`: they ask the cluster, or else fall back to SSH.
+"""`flightmode deploy`, `rollback`, `releases` and `restart --app` ask the cluster.  The first three fall back to SSH.
 
 A repeated rollback must not go back a second release.  So a rollback names its release whenever the
 record knows it, and a rollback to the release that is already the good one does nothing.  The owner's
@@ -157,7 +157,7 @@ class OwnerOrders:
         return tuple(restarted)
 
     async def fetch_record(self) -> ReleasesRecord:
-        """Return the cluster's record.  If the cluster can't tell its releases, the machines do."""
+        """Return the cluster's record.  If the nodes don't know the releases, read them from the machines."""
         self.deployer.refuse_without_app()
         record = ReleasesRecord()
         async with AsyncExitStack() as stack:

@@ -269,7 +269,7 @@ class Conductor:
     async def _run_trial(self, change: ReleaseChange) -> DeployResult:
         """Give one machine the previous release.  The others follow only if its customers do better.
 
-        Its workers run only when all machines have it.  So a trial for tasks is judged after the last machine.
+        That release's workers run only when all machines have it.  So a trial for tasks is judged after the last one.
         """
         watch = self.session.record.watch
         cluster = change.traffic.cluster

@@ -43,7 +43,7 @@ from flightmode.remote.port import RemoteCommandResult
 from flightmode.shell_template import sh
 
 UNFINISHED: Final = "unfinished"
-"""Is among the names of `read_app_files` after an interrupted change."""
+"""An extra key in the result of `read_app_files` after an interrupted change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ async def read_app_files(machines: DeployMachines, name: str) -> dict[str, bytes
 async def find_environment_faults(
     machines: DeployMachines, name: str, files: Mapping[str, bytes], environment: bytes
 ) -> list[ReleaseFinding]:
-    """Return the findings that stop a new environment, on a locked machine with these `read_app_files`."""
+    """Return the findings that forbid a new environment on a locked machine.  `files` is from `read_app_files`."""
     old = _parse_settings(files)
     return await _find_new_faults(machines, name, old, replace(old, environment=environment))
 

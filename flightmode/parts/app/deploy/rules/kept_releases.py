@@ -19,7 +19,7 @@ class ReleaseListEntry:
 
     release: str
     state: Literal["current", "kept"] | None
-    """What the machines have of this release now."""
+    """None if the machines no longer have this release."""
     action: str = OrderKind.DEPLOY.value
     by: str | None = None
     """None for a deploy of which the cluster has no order, such as one over SSH."""
@@ -48,7 +48,7 @@ def find_kept_release(record: DeployRecord, typed: str) -> str:
 
 
 def list_releases(record: ReleasesRecord) -> list[ReleaseListEntry]:
-    """Return the recorded deploys and rollbacks, newest first.  The kept releases without one follow."""
+    """Return the recorded deploys and rollbacks, newest first.  Kept releases without a record come last."""
     deploys = record.deploys or DeployRecord()
     entries = []
     if record.order is not None and record.order.request.kind in _CHANGES_OF_RELEASE:

@@ -130,7 +130,7 @@ def begin_deploy(record: DeployRecord, release: str, *, is_rollback: bool) -> De
 def end_deploy(record: DeployRecord, machines: Sequence[DeployMachineState], progress: DeployProgress) -> DeployRecord:
     """Return the record after `DeployStepKind.END`.  It stays open if a failed release could not go back.
 
-    A failed release that is kept counts as the good one, so that a failed repair returns to it.
+    A failed release that is kept counts as the good one.  So if the next deploy fails, it returns to this release.
     """
     target = record.target
     history = record.history

@@ -318,11 +318,11 @@ def _continue_watch(record: ReleasesRecord, outcome: OrderOutcome) -> ReleaseWat
 
 
 def _trim_outcomes(outcomes: tuple[OrderOutcome, ...], history: Collection[str]) -> tuple[OrderOutcome, ...]:
-    """Drop the oldest outcomes.  Keep only a few catch-ups, but the last trial and each kept release's deploy."""
+    """Drop the oldest outcomes.  Keep few catch-ups, and always the last trial and each kept release's deploy."""
     catch_ups = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.CATCH_UP]
     trials = [outcome for outcome in outcomes if outcome.order.request.kind is OrderKind.TRIAL]
     kept = [outcome for outcome in outcomes if outcome not in catch_ups[:-_KEPT_CATCH_UPS]]
-    # A failed deploy may leave a kept release too, but it replaces no successful one.
+    # Even a failed deploy may leave a kept release.  If a release has both outcomes, keep the success.
     deploys = {
         outcome.order.request.release: outcome
         for outcome in sorted(outcomes, key=lambda outcome: outcome.result is not None)

@@ -9,8 +9,8 @@ may pass through etcd.
   4. Write the owner's files.  Then, on one machine after another: drain, install the environment, restart, check the
      health, and end the drain.
   5. If that fails, restore the owner's files, and then the environment of each machine that has changed.
-  6. Make the same edit in each machine's own flightmode.toml, and keep its time.  So `provision` finds nothing to do,
-     and the owner's other edits stay pending.
+  6. Make the same edit in each machine's own flightmode.toml, and keep its modification time.  So `provision` finds
+     nothing to do, and the owner's other edits stay pending.
 
 A machine's previous files are saved as in `../provision/`.  So after an interruption, both the same command and
 `provision` finish the change.

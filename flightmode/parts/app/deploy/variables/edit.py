@@ -37,7 +37,7 @@ class VariableRequest:
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     unset: tuple[str, ...] = ()
     is_not_secret: bool = False
-    """Whether the user has confirmed that the plain variables are no secrets."""
+    """Whether the user has confirmed that the plain variables are not secrets."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -61,7 +61,7 @@ class VariableEdit:
     after: ClusterDir
     secrets_text: str = field(repr=False)
     files: tuple[_FileEdit, ...]
-    """Also one that stays the same, because the machines get the values that were read from it."""
+    """It includes an unchanged file, because the machines get the values that were read from it."""
 
     @property
     def _changed_files(self) -> list[_FileEdit]:
@@ -146,14 +146,14 @@ def _refuse_wrong_values(request: VariableRequest, secret_names: Collection[str]
         if name in secret_names or _looks_secret(name, value):
             raise RequestWrong(
                 f"{name} {'is' if name in secret_names else 'looks like'} a secret, and NAME=value would write it into "
-                "flightmode.toml, which goes into git and to every machine. If it is none, add --not-secret",
+                "flightmode.toml, which goes into git and to every machine. If it is not a secret, add --not-secret",
                 hint=as_secret,
                 changed_nothing=True,
             )
 
 
 def _looks_secret(name: str, value: str) -> bool:
-    """`DB_PASSWORD={database.password}` spells out no password."""
+    """`DB_PASSWORD={database.password}` does not contain the password itself."""
     if PLACEHOLDER.search(value):
         return contains_secret(PLACEHOLDER.sub("$PART", value))
     return bool(value) and is_secret(name, value)
@@ -184,7 +184,7 @@ def _edit_toml(text: str, request: VariableRequest) -> str:
 
 
 def _build_file_edit(path: Path, before: bytes | None, text: str) -> _FileEdit:
-    """Keep a link, and the line ends of a file from Windows."""
+    """Preserve a symbolic link, and CRLF line endings."""
     if before is not None and decode_text_file(before) == text:
         return _FileEdit(path.resolve(), before, before)
     line_end = "\r\n" if b"\r\n" in (before or b"") else "\n"

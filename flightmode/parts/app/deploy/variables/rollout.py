@@ -1,4 +1,4 @@
-"""Gives the application's machines an edited environment, one at a time, or takes it back."""
+"""Gives the application's machines an edited environment, one at a time, and restores the old one on failure."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -121,7 +121,7 @@ async def change_variables(
 
 
 async def _find_flight(cluster_dir: ClusterDir, *, during_flight: bool) -> FlightmodeError | None:
-    """Return why a flight or a drill forbids the change.  Also make the entries ready for the first drain."""
+    """Return why a flight or a drill forbids the change.  Also have the entries poll faster, for the first drain."""
     try:
         await require_no_flight(cluster_dir, during_flight=during_flight)
     except FlightmodeError as refusal:
@@ -281,7 +281,7 @@ class _VariableRollout:
             raise DeployUnfinished(f"{name} can't install {ENVIRONMENT}:\n{failure_output(result)}")
 
     async def _go_back(self, failure: ReleaseUnhealthy) -> AppChangeFailed:
-        """Restore the owner's files and then the machines, so that `provision` would finish an interrupted return."""
+        """Restore the owner's files and then the machines, so that `provision` can finish after an interruption."""
         self._report(Caution(f"{self._restarted[-1]}: the new values fail, so the previous ones are restored."))
         lines = [failure.message.partition("\nNo further machine")[0]]
         if edited := self._edit.undo():

@@ -38,7 +38,7 @@ def _edit_binding(binding: Binding, value: str | None) -> str:
 
 
 def _find_comment(binding: Binding) -> str:
-    """Return the comment behind the value.  Only the parser can tell it from a `#` in the value."""
+    """Return the comment after the value.  Only the parser can tell it from a `#` in the value."""
     text = binding.original.string.removesuffix("\n")
     for found in re.finditer(r"(?<![ \t])[ \t]*#", text):
         shortened = next(parse_stream(io.StringIO(text[: found.start()])), None)

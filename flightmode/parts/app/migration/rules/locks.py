@@ -7,16 +7,16 @@ from enum import Enum, auto
 from typing import Final
 
 GIVE_WAY_S: Final = 0.25
-"""How long customers may queue behind a migration that waits itself.  Ordinary transactions end sooner."""
+"""How long customers may queue behind a migration that is waiting for a lock.  Most transactions end sooner."""
 VACUUM_S: Final = 1.3
-"""The same while only autovacuum is in the way.  PostgreSQL cancels that for whoever has waited for a second."""
+"""The same if only autovacuum blocks it.  PostgreSQL cancels autovacuum after `deadlock_timeout`, 1 s by default."""
 LONGEST_HELD_S: Final = 10.0
-"""The most that a transaction may take in a hold, whatever the budget.  The hold ends a little later."""
+"""The longest that a transaction may run during a hold, whatever the budget.  The hold expires a little later."""
 TRYING_S: Final = 600.0
-"""How long a transaction is tried again."""
+"""For how long a transaction is retried."""
 MOST_TRIES: Final = 30
 _CUSTOMER_MODES: Final = ("AccessShareLock", "RowShareLock", "RowExclusiveLock")
-"""The table locks of reads and writes.  Whoever wants a stronger one does maintenance."""
+"""The table locks of reads and writes.  A session that asks for a stronger one is doing maintenance."""
 _OWN_PROGRAMS: Final = "flightmode"
 _REMEDIES: Final = (
     (
@@ -46,7 +46,7 @@ _BATCHES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class LockWait:
-    """One session waits for a lock, and another is in its way.  Both are named by their `application_name`."""
+    """One session waits for a lock, and another blocks it.  Both are named by their `application_name`."""
 
     waiter: str
     blocker: str
@@ -54,7 +54,7 @@ class LockWait:
     mode: str
     blocker_pid: int
     blocker_transaction: str
-    """Its virtual transaction ID."""
+    """The blocker's virtual transaction ID."""
     is_vacuum: bool = False
     """Whether the blocker is autovacuum."""
 
@@ -92,7 +92,7 @@ class TransactionState:
 def judge_transaction(state: TransactionState, budget_s: float) -> Verdict:
     """Return what to do now.  `budget_s` is `app.lock_timeout_s`.
 
-    After an incompatible commit, only the end of the migration helps customers.  So it is never stopped.
+    After an incompatible commit, the budget stops nothing: customers need the new release, which needs the migration.
     """
     if state.delay_s is None:
         return Verdict.CONTINUE
@@ -105,7 +105,7 @@ def judge_transaction(state: TransactionState, budget_s: float) -> Verdict:
 
 
 def blocks_customers(waits: Iterable[LockWait], session: str, migration: str) -> bool:
-    """Whether a read or a write waits behind this session.  The names of all its siblings begin with `migration`."""
+    """Whether a read or a write waits behind this session.  `migration` is the name prefix of the guard's sessions."""
     for wait in waits:
         is_query = wait.lock_type in ("tuple", "transactionid") or wait.mode in _CUSTOMER_MODES
         if wait.blocker == session and is_query and not wait.waiter.startswith((migration, _OWN_PROGRAMS)):
@@ -115,14 +115,14 @@ def blocks_customers(waits: Iterable[LockWait], session: str, migration: str) ->
 
 def find_obstacle(own_waits: Iterable[LockWait]) -> Obstacle:
     """Return what a session with these waits is waiting for."""
-    are_vacuum = [wait.is_vacuum for wait in own_waits]
-    if not are_vacuum:
+    vacuum_flags = [wait.is_vacuum for wait in own_waits]
+    if not vacuum_flags:
         return Obstacle.NONE
-    return Obstacle.VACUUM if all(are_vacuum) else Obstacle.LOCK
+    return Obstacle.VACUUM if all(vacuum_flags) else Obstacle.LOCK
 
 
 def compute_backoff_s(tries: int) -> float:
-    """Return the shortest pause after this many tries, in which the customers' queue drains."""
+    """Return the minimum delay before the next try.  It lets the queued customers through."""
     return min(0.5 * 2.0 ** (tries - 1), 10.0)
 
 

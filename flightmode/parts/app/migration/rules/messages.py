@@ -27,7 +27,7 @@ COPY_IN: Final = b"G"
 ERROR: Final = b"E"
 READY: Final = b"Z"
 ASYNCHRONOUS: Final = (PARAMETER, b"N", b"A")
-"""These may come at any time, so they are no part of a response."""
+"""These may come at any time, so they are not part of a response."""
 
 IDLE: Final = b"I"
 FAILED: Final = b"E"
@@ -40,7 +40,7 @@ QUERY_CANCELED: Final = "57014"
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """One message.  The first of a connection has no kind."""
+    """One message.  `kind` is its type byte, which a connection's first message lacks."""
 
     kind: bytes
     body: bytes = b""

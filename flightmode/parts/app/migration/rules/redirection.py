@@ -7,7 +7,8 @@ from collections.abc import Mapping
 def redirect_variables(variables: Mapping[str, str], host: str, port: int, new_port: int) -> dict[str, str]:
     """Return the variables with the new port, wherever they mean the proxy at `host`.
 
-    A lone port means the proxy unless a variable of the same name, with HOST or SERVER for PORT, names another host.
+    A variable that holds only the port, such as DB_PORT, is left alone if DB_HOST, DB_HOSTNAME or DB_SERVER names
+    another host.
     """
     hosts = {host, f"[{host}]", "127.0.0.1", "localhost"}
     any_host = "|".join(map(re.escape, sorted(hosts)))

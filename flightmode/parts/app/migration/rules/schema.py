@@ -1,6 +1,6 @@
 """Decides whether code that was written for one schema can fail on another.  Pure.
 
-Nobody knows which tables the code uses, so each of them counts.
+The guard can't know which tables the code uses, so every table counts.
 """
 
 import json
@@ -38,10 +38,10 @@ _LOOKS_INCOMPATIBLE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What code may rely on."""
+    """The properties of a column that code may rely on."""
 
     type: tuple[int, int]
-    """With its modifier, because even a longer varchar invalidates a prepared statement."""
+    """The type's OID and modifier, because even a longer varchar invalidates a prepared statement."""
     is_not_null: bool
     has_default: bool
 
@@ -55,11 +55,11 @@ class Table:
 
 
 Catalog = Mapping[int, Table | None]
-"""By OID.  None stands for a relation that is gone, or is no table."""
+"""By OID.  None stands for a relation that is gone, or is neither a table nor a view."""
 
 
 def parse_catalog(answer: str) -> Catalog:
-    """Parse the result of `ALL_TABLES` or `LOCKED_TABLES`.  It is empty if there are none."""
+    """Parse the result of `ALL_TABLES` or `LOCKED_TABLES`.  `answer` is empty if there are no tables."""
     catalog = dict[int, Table | None]()
     for oid, schema, name, rows in json.loads(answer or "[]"):
         columns = {row[0]: Column((row[1], row[2]), row[3], row[4]) for row in rows or ()}

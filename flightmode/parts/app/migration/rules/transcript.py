@@ -1,7 +1,7 @@
 """Records a transaction, so that it can be sent again after a rollback.  Pure.
 
-A repetition must be invisible to the client.  The client may have acted on what it has read, so each response that it
-has got must come again, the same.  And nothing of the first try may have been committed.
+A replay must be invisible to the client.  The client may have acted on what it has read, so each response that it has
+received must be the same again.  And nothing of the first try may have been committed.
 """
 
 import hashlib
@@ -31,9 +31,9 @@ class Request:
     is_complete: bool = False
     """Whether the client has sent all of it."""
     delivered: int = 0
-    """How many messages of the response the client has got."""
+    """How many messages of the response the client has received."""
     digest: bytes = b""
-    """Of those messages."""
+    """A hash of those messages."""
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ class Transcript:
     prepared: dict[str, Message] = field(default_factory=dict)
     """The Parse message of each of the session's statements, by name.  The next transaction shares it."""
     prepared_before: dict[str, Message | None] = field(default_factory=dict)
-    """What the names that this transaction uses stood for at its start."""
+    """The same at the transaction's start, for the names that it uses.  None: the transaction prepares it itself."""
     requests: list[Request] = field(default_factory=list)
     is_repeatable: bool = True
     has_changed_rows: bool = False
@@ -88,19 +88,19 @@ class Transcript:
             self.is_repeatable = False
 
     def note_delivery(self, message: Message) -> None:
-        """Note what the client has got for its last request."""
+        """Note what the client has received for its last request."""
         if message.kind in messages.ASYNCHRONOUS:
             return
         request = self.requests[-1]
         request.delivered += 1
         request.digest = extend_digest(request.digest, message)
-        # A repetition could commit before these are compared.
+        # A replay could commit before these results are compared.
         is_result = message.kind in (messages.ROW, messages.COMPLETE) and message.body != b"BEGIN\0"
         if request.may_commit and is_result and not request.is_complete:
             self.is_repeatable = False
 
     def list_restoring_messages(self) -> list[Message]:
-        """Return what puts the prepared statements back as they were, because a rollback doesn't."""
+        """Return the messages that restore the session's prepared statements, which a rollback does not do."""
         closes = [messages.build_close(name) for name in self.prepared_before]
         return [*closes, *filter(None, self.prepared_before.values()), Message(messages.SYNC)]
 

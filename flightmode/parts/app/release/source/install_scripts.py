@@ -31,7 +31,7 @@ _SHA256SUM: Final = (
     f"{SYSTEM_PYTHON} -IS -c "
     """'import hashlib, sys; print(hashlib.file_digest(sys.stdin.buffer, "sha256").hexdigest(), " -")'"""
 )
-"""Prints what `sha256sum` does.  That of Debian 12 lacks the processor's SHA instructions, and takes far longer."""
+"""Prints the same as `sha256sum`, which on Debian 12 does not use the CPU's SHA instructions, and is far slower."""
 
 HAS_BUILD_TOOLS: Final = sh(
     t"""[ "$(dpkg-query --status {build_failures.BUILD_TOOLS} | grep -c '^Status: .* ok installed')" """

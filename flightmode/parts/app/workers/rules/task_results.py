@@ -14,7 +14,7 @@ _MOST_RUNS: Final = 10**9
 
 
 def parse_task_result(text: str, switched_wall_s: float, uptime_s: float) -> TaskReport | None:
-    """Return the counts, if they are recent and began at the switch of that time."""
+    """Return the counts, if they are recent and belong to the switch at `switched_wall_s`."""
     try:
         result = json.loads(text)
         if result["switched_s"] != switched_wall_s or uptime_s - result["at_s"] >= _MAX_AGE_S:
