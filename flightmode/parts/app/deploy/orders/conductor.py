@@ -39,6 +39,7 @@ from flightmode.parts.app.deploy.orders.session import (
 )
 from flightmode.parts.app.deploy.release_change import ReleaseChange
 from flightmode.parts.app.deploy.restart import restart_everywhere
+from flightmode.parts.app.deploy.rules.next_step import is_schema_incompatible
 from flightmode.parts.app.deploy.rules.orders import close_trial, has_unfinished_trial, watch_return
 from flightmode.parts.app.deploy.rules.release_comparison import begin_watch, is_rollback_automatic, order_by_customers
 from flightmode.parts.app.machines.deploy_machines import CATCH_UP_HOLDER, DeployMachines
@@ -221,7 +222,7 @@ class Conductor:
     async def _give_up_if_machines_are_lost(self, machines: DeployMachines) -> None:
         """Raise DeployUnfinished if a machine was lost before the others began to switch.
 
-        That machine may still be migrating.
+        That machine may still be migrating.  But after an incompatible migration, only the new release can serve.
         """
         lost = [name for name in machines.left_out if name not in self._request.without]
         record = machines.record
@@ -229,7 +230,7 @@ class Conductor:
         has_begun_switching = any(
             machine.current == release or machine.name in record.drained for machine in machines.present
         )
-        if not lost or has_begun_switching:
+        if not lost or has_begun_switching or is_schema_incompatible(record, machines.present):
             return
         if record.target == release:
             await machines.save_record(replace(record, target=""))
