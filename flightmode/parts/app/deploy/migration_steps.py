@@ -13,6 +13,7 @@ from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.sandbox import render_lock_timeout, render_migration_limits, run_in_sandbox
+from flightmode.parts.app.machines.state import UNFINISHED
 from flightmode.parts.app.machines.steps import ConcurrentStep, LockedStep, Release
 from flightmode.parts.app.migration.events import EventKind, GuardSettings
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
@@ -25,6 +26,7 @@ from flightmode.shell_template import sh
 
 RunId = Annotated[str, Field(pattern="^[0-9a-f]{0,32}$")]
 """Names the files of one guard."""
+_INCOMPATIBLE_EVENT: Final = f'^{{"kind": "{EventKind.INCOMPATIBLE}"'
 _READ_EVENTS: Final = """import pathlib, sys, time
 events, seen = pathlib.Path(sys.argv[1]), int(sys.argv[2])
 for _ in range(300):
@@ -115,8 +117,8 @@ def run_migration(config: Config, release: str, attempt: str, guard: str = "", *
 exec {wrap_command(migrate)}""")
     properties = ["TimeoutStartSec=infinity"]
     before = []
-    mark_as_incompatible = write_atomically(at, at.incompatible_marker, attempt)
-    after = [mark_as_incompatible] if is_paused else []
+    print_events = []
+    has_changed = "true" if is_paused else "false"
     if guard:
         settings = _build_guard_settings(config, guard)
         start = ["-I", "-m", "flightmode.daemon.migration_guard", json.dumps(asdict(settings))]
@@ -128,12 +130,17 @@ exec {wrap_command(migrate)}""")
             sh(t": > {settings.grant_file}"),
         ]
         if settings.can_hold:
-            event = f'^{{"kind": "{EventKind.INCOMPATIBLE}"'
-            after = [sh(t"if grep -q {event} {settings.events_file}; then\n{mark_as_incompatible:raw}\nfi")]
-        after.append(sh(t"head -c 65536 {settings.events_file}"))
+            has_changed = sh(t"grep -q {_INCOMPATIBLE_EVENT} {settings.events_file}")
+        # This comes last, because it fails if the deploy's connection has closed.
+        print_events = [sh(t"head -c 65536 {settings.events_file}")]
     script = f"{render_migration_limits(config, limits_locks=not is_paused)}\n{command}"
-    run = run_in_sandbox(config, at.migrate_unit, release, script, properties, ":")
-    return "\n".join((*before, run, *after, write_atomically(at, at.migrated_marker, attempt)))
+    # A pause says nothing about what a failed migration has committed.
+    mark_as_unfinished = f"if {has_changed}; then\n{write_atomically(at, at.incompatible_marker, UNFINISHED)}\nfi"
+    run = run_in_sandbox(config, at.migrate_unit, release, script, properties, mark_as_unfinished if guard else ":")
+    is_incompatible = sh(t"{has_changed:raw} || grep -qsx {UNFINISHED} {at.incompatible_marker}")
+    mark_as_incompatible = f"if {is_incompatible}; then\n{write_atomically(at, at.incompatible_marker, attempt)}\nfi"
+    mark_as_migrated = write_atomically(at, at.migrated_marker, attempt)
+    return "\n".join((*before, run, mark_as_incompatible, mark_as_migrated, *print_events))
 
 
 def _build_guard_settings(config: Config, guard: str) -> GuardSettings:

@@ -108,7 +108,9 @@ class DeployRollout:
         try:
             await self._run_steps(inputs)
         except BaseException:
-            await self._hold.end(resumes_workers=self._fits_old_release() and not self.progress.switched)
+            # A migration that has its hold runs on, and may commit.
+            is_unchanged = self._fits_old_release() and not self._hold.is_held and not self.progress.switched
+            await self._hold.end(resumes_workers=is_unchanged)
             raise
         await self._hold.end()
         if not self._fits_old_release():
@@ -311,8 +313,10 @@ class DeployRollout:
         has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
         if has_customers and not is_paused:
             migration = GuardedMigration(machines, name, self._hold)
-            problem = await migration.run(release)
-            self._incompatible = migration.incompatible
+            try:
+                problem = await migration.run(release)
+            finally:
+                self._incompatible = migration.incompatible
         else:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:

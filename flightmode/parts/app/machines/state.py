@@ -2,8 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from flightmode.model.app.deploy_record import DeployRecord
+
+UNFINISHED: Final = "unfinished"
+"""Stands for the attempt if a migration has failed after an incompatible commit.  The next one inherits that."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,11 @@ class GuardHold:
         self.is_incompatible = False
         """Whether an incompatible change has been committed.  Then only the deploy ends the hold."""
 
+    @property
+    def is_pending(self) -> bool:
+        """Whether `acquire` would wait."""
+        return self._settings.can_hold and self.granted_s is None and not self.is_incompatible
+
     def tell(self, kind: EventKind, text: str = "") -> None:
         """Send the deploy an event."""
         with Path(self._settings.events_file).open("a", encoding="utf-8") as events:

@@ -308,7 +308,7 @@ class MigrationSession:
 
     async def _wait_for_hold(self) -> None:
         """Raises _Interrupted if a customer runs into the transaction's locks meanwhile."""
-        if self._context.hold.granted_s is None:
+        if self._context.hold.is_pending:
             await self._run_own(messages.build_query("SET LOCAL idle_in_transaction_session_timeout = 0"))
         self.waits_for_hold = True
         acquired = asyncio.create_task(self._context.hold.acquire(self.name, self._changes))

@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.errors import NoEarlierRelease
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.parts.app.machines.state import (
+    UNFINISHED,
     DeployMachineState,
     Problem,
     Problems,
@@ -345,7 +346,8 @@ def _next_forward_step(
         return DeployStep(DeployStepKind.CHECK_RELEASE, names, release)
     is_new = release != record.good and not record.is_rollback
     if inputs.migrates and is_new and all(machine.migrated != record.attempt for machine in machines):
-        return DeployStep(DeployStepKind.MIGRATE, (machines[0].name,), release)
+        migrating = next((machine for machine in machines if machine.incompatible == UNFINISHED), machines[0])
+        return DeployStep(DeployStepKind.MIGRATE, (migrating.name,), release)
     if unchecked := tuple(name for name in names if name not in progress.healthy and name not in progress.problems):
         return DeployStep(DeployStepKind.CHECK_HEALTH, unchecked, release)
     done = [

@@ -142,7 +142,7 @@ class Host:
 
     def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
-        written = re.search(r"^\(printf '%s\\n' (.*) > \S+/draft &&", command, re.MULTILINE)
+        written = re.search(r"^\(printf '%s\\n' (?!unfinished)(.*) > \S+/draft &&", command, re.MULTILINE)
         text = shlex.split(written[1])[0] if written else ""
         if self.workers and RESUME_WORKERS in command:
             self.workers = "installed"
@@ -170,7 +170,7 @@ class Host:
                 return RemoteCommandResult(1, site.migration_error, "")
             self.migrated = text
             is_guarded = "daemon.migration_guard" in command
-            if site.incompatible_change if is_guarded else "/incompatible" in command:
+            if site.incompatible_change if is_guarded else "if true ||" in command:
                 self.incompatible = text
             site.happened("migrate")
             return RemoteCommandResult(0, self.guard_events if is_guarded else "", "")

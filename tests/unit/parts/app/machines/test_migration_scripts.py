@@ -62,6 +62,17 @@ def read_markers(machine: Scratch) -> dict[str, str]:
     return {marker.name: marker.read_text() for marker in markers if marker.exists()}
 
 
+def test_the_repair_of_a_half_done_migration_counts_as_incompatible_once(machine: Scratch) -> None:
+    machine.environment["EVENTS"] = f"{INCOMPATIBLE.encode()}\n"
+    assert migrate(machine, build_config("false"))[0] == 1
+    machine.environment["EVENTS"] = ""
+    assert migrate(machine, build_config("true"))[0] == 0
+    assert read_markers(machine) == {"migrated": "b.7\n", "incompatible": "b.7\n"}
+    (machine.root / "incompatible").write_text("a.1\n")
+    assert migrate(machine, build_config("true"))[0] == 0
+    assert read_markers(machine)["incompatible"] == "a.1\n"
+
+
 def test_the_guard_gets_its_settings_and_the_command_as_it_was_written(machine: Scratch) -> None:
     earlier_file = machine.home / "run/migration-ffff.events"
     earlier_file.touch()
@@ -94,10 +105,10 @@ def test_a_migration_prints_its_events_and_marks_an_incompatible_schema(
 
 
 @pytest.mark.parametrize("guard", [GUARD, ""], ids=["guarded", "paused"])
-def test_a_failed_migration_leaves_no_marker(machine: Scratch, guard: str) -> None:
+def test_a_failed_migration_is_not_marked_as_done(machine: Scratch, guard: str) -> None:
     machine.environment["EVENTS"] = f"{INCOMPATIBLE.encode()}\n"
     assert migrate(machine, build_config("echo broken; exit 3"), guard, is_paused=not guard) == (1, "broken\n")
-    assert read_markers(machine) == {}
+    assert read_markers(machine) == ({"incompatible": "unfinished\n"} if guard else {})
 
 
 def test_a_paused_migration_has_no_guard_and_no_lock_timeout_and_counts_as_incompatible(machine: Scratch) -> None:
