@@ -159,6 +159,8 @@ def explain_migration(output: str, paths: Sequence[str]) -> FailureExplanation:
     if "canceling statement due to lock timeout" in output:
         remedy = "It waited longer for a lock than `app.lock_timeout_s`. Try again later."
         return FailureExplanation(cause, remedy, "flightmode first-aid")
+    if "rolled back by a failover" in output:
+        return FailureExplanation(cause, "The migration is not at fault. Deploy again.", "flightmode status")
     if not name:
         return _explain_missing_tool(output) or FailureExplanation(cause, "", "")
     files = [path for path in paths if path.endswith(".py") and all(mark in path for mark in marks)]

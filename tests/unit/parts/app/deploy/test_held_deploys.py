@@ -131,3 +131,10 @@ async def test_a_release_that_serves_nowhere_goes_back_and_the_error_names_the_c
         await shop.deploy("b")
     assert shop.releases == ["a", "a"]
     assert is_at_rest(shop)
+
+
+async def test_a_failover_is_not_blamed_on_the_migration(site: Site) -> None:
+    site.broken = {"migrate"}
+    site.migration_error = "  Applying shop.0002_size...\ndjango.db.utils.OperationalError: rolled back by a failover"
+    with pytest.raises(errors.MigrationFailed, match="The migration is not at fault"):
+        await site.deploy("b")
