@@ -50,6 +50,7 @@ from tests.unit.parts.entry.overviews import WELL, heard, report
 from tests.unit.views import WALL_S
 
 WATCH = ReleaseWatch("r2", "r1", WALL_S - 60, baseline=(PageBaseline(PAGE, good=300),))
+SLOW = replace(WORKING, slow=SlowAnswers((300,) * 4, (1,) * 4, (0xFFF,) * 4))
 WENT_BACK = OrderOutcome(
     ReleaseOrder(OrderRequest("1", OrderKind.TRIAL, reason="300 of 300 failed"), "ams", WALL_S),
     WALL_S,
@@ -80,11 +81,11 @@ def test_each_obstacle_prevents_a_trial(obstacle: dict[str, Any]) -> None:
     assert find_trial_reason(**usual | obstacle) == ""
 
 
-def build_pages(counts_by_page: dict[int, AnswerCounts]) -> EntryOverview:
+def build_pages(counts_by_page: dict[int, AnswerCounts], *, is_timed: bool = False) -> EntryOverview:
     pages = tuple(
         PageAnswers(page, (MachineAnswers("web2", counts, counts),)) for page, counts in counts_by_page.items()
     )
-    entries = heard(report("web2", answers=EntryAnswers("1", 0.25, pages)), ago_s=0.0)
+    entries = heard(report("web2", answers=EntryAnswers("1", 0.25, pages, is_timed)), ago_s=0.0)
     return replace(WELL, entries=entries)
 
 
@@ -115,6 +116,19 @@ def test_the_previous_release_must_show_that_it_serves_the_other_pages(
     observation.add_overview(build_pages({PAGE: WORKING} | during), 1.0)
     judgements = (observation.judge_trial(elapsed_s) for elapsed_s in (30.0, 90.0))
     assert [verdict and verdict.is_better for verdict in judgements] == verdicts
+
+
+@pytest.mark.parametrize(("other_page", "is_better"), [(WORKING, True), (FAILING, False)], ids=["works", "fails"])
+def test_a_faster_previous_release_is_better_only_if_it_serves_the_other_pages(
+    other_page: AnswerCounts, *, is_better: bool
+) -> None:
+    suspicion = Suspicion(Symptom.SLOW_PAGES, "", (PAGE,), is_repeated=True)
+    watch = replace(WATCH, baseline=(PageBaseline(PAGE, good=300, slow_ms=400),), suspicion=suspicion)
+    observation = SwitchObservation(["web2"], ["web1"], build_pages({PAGE: SLOW, 8: WORKING}, is_timed=True))
+    observation.add_overview(build_pages({PAGE: WORKING, 8: other_page}, is_timed=True), 10.0)
+    verdict = observation.judge_speed(10.0, watch)
+    assert (verdict.is_better, verdict.needs_repeat) == (is_better, False)
+    assert ("fails on other pages" in verdict.seen) != is_better
 
 
 def test_an_entry_that_does_not_time_its_answers_gives_no_usual_speed() -> None:
@@ -274,8 +288,7 @@ async def test_a_trial_for_tasks_ends_if_pages_fail_with_the_previous_release(
 
 
 def test_slow_pages_are_linked_to_their_deploy() -> None:
-    slow = replace(WORKING, slow=SlowAnswers((300,) * 4, (1,) * 4, (0xFFF,) * 4))
     watch = replace(WATCH, baseline=(PageBaseline(PAGE, good=300, slow_ms=400),))
-    findings = build_status(ReleasesRecord(watch=watch), slow).findings
+    findings = build_status(ReleasesRecord(watch=watch), SLOW).findings
     (finding,) = (finding for finding in findings if finding.code == "FM875")
     assert "300 of 300 requests for 1 page took over 0.4 s" in finding.what
