@@ -81,6 +81,9 @@ class _Link:
         running = self.machine.start_step(step, token)
         await asyncio.wait([running])
         await asyncio.sleep(self.world.choose_delay_s(self.machine))
+        return self._receive(running)
+
+    def _receive(self, running: asyncio.Task[RemoteCommandResult]) -> RemoteCommandResult | None:
         return None if self.machine.is_cut or running.cancelled() else running.result()
 
 

@@ -115,6 +115,8 @@ def machine_in(base: Path, name: str) -> Scratch:
     machine.program("bin/systemd-run", SYSTEMD_RUN)
     machine.program("bin/systemctl", SYSTEMCTL)
     machine.program("bin/journalctl", "#!/bin/sh\ncat $MACHINE/journal")
+    # These migrations use no database.  test_migration_guard.py has the real guard.
+    machine.program("bin/guard", '#!/bin/sh\nshift\nexec "$@"')
     machine.program("etc/run", RUN_SCRIPT)
     (machine.home / "units" / WEB_UNIT).touch()
     return machine

@@ -96,6 +96,7 @@ async def change_hold(bed: Bed, machine: str, *words: str) -> str:
     return (await asyncio.to_thread(subprocess.check_output, argv, text=True)).strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_drained", [False, True])
 async def test_a_deploys_hold_outlasts_the_restart_of_every_application(tmp_path: Path, is_drained: bool) -> None:
     async with start_site(tmp_path, machines=2) as bed:

@@ -36,6 +36,7 @@ async def shop(port: int, tmp_path: Path) -> AsyncIterator[Shop]:
         yield opened
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
 async def test_compatible_changes_ask_for_nothing(shop: Shop, driver: str) -> None:
     changes = (
@@ -47,6 +48,7 @@ async def test_compatible_changes_ask_for_nothing(shop: Shop, driver: str) -> No
     assert (await shop.list_columns(), shop.list_kinds()) == ("id name price note size", "")
 
 
+@pytest.mark.slow
 async def test_a_concurrent_index_waits_for_a_report_and_is_valid(shop: Shop) -> None:
     report = await shop.begin_report("coats")
     migration = shop.migrate("CREATE UNIQUE INDEX CONCURRENTLY one_name ON hats (name)", budget_s=0.1)
@@ -57,6 +59,7 @@ async def test_a_concurrent_index_waits_for_a_report_and_is_valid(shop: Shop) ->
     assert await shop.ask("SELECT indisvalid FROM pg_index WHERE indexrelid = 'one_name'::regclass")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("driver", DRIVERS)
 async def test_behind_a_report_it_gives_way_and_does_its_work_once(shop: Shop, driver: str) -> None:
     report = await shop.begin_report("hats")
@@ -81,6 +84,7 @@ async def test_a_statement_outside_a_block_gives_way_without_repeating_the_earli
     assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "script",
     [
@@ -108,6 +112,7 @@ async def test_it_is_not_repeated_if_what_it_has_read_has_changed(
     assert "its rows had changed" in capfd.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
 async def test_a_long_lock_is_rolled_back_once_a_customer_waits(
     shop: Shop, driver: str, capfd: pytest.CaptureFixture[str]
@@ -133,6 +138,7 @@ async def test_locked_rows_count_and_so_does_a_tool_that_is_busy_itself(shop: Sh
     assert (await migration, await shop.ask("SELECT sum(price) FROM hats")) == (1, 16)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("driver", DRIVERS)
 async def test_an_incompatible_change_commits_only_in_a_hold(shop: Shop, driver: str) -> None:
     migration = shop.migrate("BEGIN", *DJANGO_ADD_FIELD, RECORD, "COMMIT", driver=driver)
@@ -146,6 +152,7 @@ async def test_an_incompatible_change_commits_only_in_a_hold(shop: Shop, driver:
     assert await shop.ask("SELECT count(*) FROM coats") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "change"),
     [
@@ -168,6 +175,7 @@ async def test_the_server_tells_what_is_incompatible(shop: Shop, statement: str,
     )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("statement", ["ALTER TABLE hats DROP name", "BEGIN; ALTER TABLE hats DROP name; COMMIT"])
 async def test_a_statement_that_commits_by_itself_is_held_before_it_runs(shop: Shop, statement: str) -> None:
     migration = shop.migrate(statement, driver="psql")
@@ -177,6 +185,7 @@ async def test_a_statement_that_commits_by_itself_is_held_before_it_runs(shop: S
     assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [("ROLLBACK",), ("ALTER TABLE hats ADD name varchar(9)", "COMMIT")])
 async def test_a_hold_ends_if_the_transaction_leaves_a_compatible_schema(shop: Shop, ending: tuple[str, ...]) -> None:
     migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", *ending, "SELECT 1", driver="psql")
@@ -192,6 +201,7 @@ async def test_held_requests_count_as_waiting_customers(shop: Shop) -> None:
     assert (await migration, await shop.list_columns(), shop.list_kinds()) == (1, "id name price", "hold release")
 
 
+@pytest.mark.slow
 async def test_a_hold_is_given_up_while_a_report_is_in_the_way(shop: Shop) -> None:
     migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "COMMIT")
     await shop.until_hold()
@@ -204,6 +214,7 @@ async def test_a_hold_is_given_up_while_a_report_is_in_the_way(shop: Shop) -> No
     assert (await migration, await shop.list_columns()) == (0, "id price")
 
 
+@pytest.mark.slow
 async def test_after_an_incompatible_commit_it_is_not_stopped(shop: Shop) -> None:
     later = ("BEGIN", "LOCK hats", "SELECT pg_sleep(2)", "COMMIT")
     migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "COMMIT", *later, budget_s=1.0)
@@ -214,6 +225,7 @@ async def test_after_an_incompatible_commit_it_is_not_stopped(shop: Shop) -> Non
     assert await migration == 0
 
 
+@pytest.mark.slow
 async def test_copy_and_errors_and_large_results_pass(shop: Shop) -> None:
     (shop.directory / "rows").write_text("".join(f"{number}\n" for number in range(50_000)))
     copies = (f"\\copy coats FROM {shop.directory}/rows", f"\\copy coats TO {shop.directory}/copy")
@@ -222,6 +234,7 @@ async def test_copy_and_errors_and_large_results_pass(shop: Shop) -> None:
     assert await shop.migrate("SELECT 1 / 0", driver="asyncpg") == 1
 
 
+@pytest.mark.slow
 async def test_another_drivers_url_and_the_users_own_options_work(shop: Shop) -> None:
     url = f"{shop.url.replace('://', '+asyncpg://')}?prepared_statement_cache_size=0"
     variables = {"DATABASE_URL": url, "PGOPTIONS": "-c lock_timeout=10000 -c lock_timeout=1"}
@@ -229,6 +242,7 @@ async def test_another_drivers_url_and_the_users_own_options_work(shop: Shop) ->
     assert await shop.migrate(statement, **variables) == 0
 
 
+@pytest.mark.slow
 async def test_a_stopped_script_that_has_committed_an_incompatible_part_says_so(shop: Shop) -> None:
     migration = shop.migrate("BEGIN; ALTER TABLE hats DROP name; COMMIT; SELECT pg_sleep(600)", budget_s=1.0)
     await shop.until_hold()
@@ -244,6 +258,7 @@ async def test_a_function_that_drops_a_column_is_held_at_the_commit(shop: Shop) 
     assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
 
 
+@pytest.mark.slow
 async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> None:
     await shop.migrate("SELECT 1", driver="psql", PGSSLMODE="require")
     assert "insists on TLS" in shop.read_events()[0].text

@@ -126,7 +126,7 @@ exec {wrap_command(migrate)}""")
         properties.append(f"ReadWritePaths={settings.events_file}")
         before = [
             f"rm -f {_name_file(at, '*', '*')}",
-            sh(t"install -m 600 -o {at.user} /dev/null {settings.events_file}"),
+            sh(t"install -m 600 -o {at.user} -g {at.user} /dev/null {settings.events_file}"),
             sh(t": > {settings.grant_file}"),
         ]
         if settings.can_hold:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from flightmode.model.app.app_paths import DIRECTORY, PRODUCTION, ROOT, USER
 from flightmode.model.app.app_report import RUNTIME
+from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.provision.desired.desired_state import UNITS
 from flightmode.remote.port import RemoteCommandResult
 
@@ -37,6 +38,7 @@ class Scratch:
             (DIRECTORY, self.home / "etc"),
             (f"/run/{RUNTIME}", self.home / "workers"),
             (UNITS, self.home / "units"),
+            (f"{RELEASE_PYTHON} -I -m flightmode.daemon.migration_guard", self.home / "bin/guard"),
             (f"-o {USER} -g {USER}", f"-o {UID} -g {GID}"),
             (f"root:{USER}", f"{os.geteuid()}:{GID}"),
             (f"chgrp {USER}", f"chgrp {GID}"),

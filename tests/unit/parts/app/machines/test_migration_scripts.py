@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import Config, parse_config
-from flightmode.model.app.app_paths import USER, WEB_UNIT
+from flightmode.model.app.app_paths import WEB_UNIT
 from flightmode.model.hosts.host_process_releases import CURRENT
 from flightmode.parts.app.deploy.migration_steps import GrantHold, ReadMigrationEvents, run_migration
 from flightmode.parts.app.deploy.steps import switch_release
@@ -52,7 +52,7 @@ def build_config(command: str, text: str = WITH_ENTRY) -> Config:
 
 def migrate(machine: Scratch, config: Config, guard: str = GUARD, *, is_paused: bool = False) -> tuple[int, str]:
     script = run_migration(config, "b", "b.7", guard, is_paused=is_paused)
-    script = script.replace(str(CURRENT), f"{machine.home}/flightmode").replace(f"-o {USER} /dev", f"-o {UID} /dev")
+    script = script.replace(str(CURRENT), f"{machine.home}/flightmode")
     result = machine.sh(f"set -e\n{script}")
     return result.status, result.out + result.err
 
