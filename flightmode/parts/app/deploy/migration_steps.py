@@ -15,27 +15,19 @@ from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.sandbox import render_lock_timeout, render_migration_limits, run_in_sandbox
 from flightmode.parts.app.machines.state import UNFINISHED
 from flightmode.parts.app.machines.steps import ConcurrentStep, LockedStep, Release
+from flightmode.parts.app.migration import read_events
 from flightmode.parts.app.migration.events import EventKind, GuardSettings
 from flightmode.parts.app.release.source.build_command_wrapper import wrap_command
 from flightmode.parts.app.workers.steps import RESUME_WORKERS, STOP_TASKS
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.parts.entry.haproxy.provision.units import RUN_DIR
 from flightmode.provision.credentials.app_login_passwords import proxy_host
-from flightmode.remote.system_python import SYSTEM_PYTHON, module_source_argv
+from flightmode.remote.system_python import module_source_argv
 from flightmode.shell_template import sh
 
 RunId = Annotated[str, Field(pattern="^[0-9a-f]{0,32}$")]
 """Names the files of one guard."""
 _INCOMPATIBLE_EVENT: Final = f'^{{"kind": "{EventKind.INCOMPATIBLE}"'
-_READ_EVENTS: Final = """import pathlib, sys, time
-events, seen = pathlib.Path(sys.argv[1]), int(sys.argv[2])
-for _ in range(300):
-    if events.exists() and events.stat().st_size > seen:
-        with events.open("rb") as file:
-            file.seek(seen)
-            sys.stdout.buffer.write(file.read(65536))
-        break
-    time.sleep(0.01)"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +54,7 @@ class ReadMigrationEvents(ConcurrentStep):
 
     def render_change(self, config: Config) -> str:
         events_file = _name_file(config.app.instance, self.guard, "events")
-        return sh(t"{SYSTEM_PYTHON} -IS -c {_READ_EVENTS} {events_file} {self.seen_bytes}")
+        return sh(t"{module_source_argv(read_events)} {events_file} {self.seen_bytes}")
 
 
 @dataclass(frozen=True, slots=True)

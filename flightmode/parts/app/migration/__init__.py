@@ -30,6 +30,7 @@ Reading order
   guard.py             runs the command, and applies the rules.  `daemon/migration_guard.py` is its process
   session.py           relays one connection, and replays its transaction, which rules/transcript.py has recorded
   hold.py, events.py   the guard's side of a hold, and what it tells the deploy
+  read_events.py       the program with which the deploy reads those events
   lock_watch.py        asks PostgreSQL for the waits
   rules/redirection.py points the variables to the guard
 """

@@ -9,6 +9,7 @@ import psycopg
 from psycopg.conninfo import make_conninfo
 
 from flightmode.parts.app.migration.rules.locks import LockWait
+from flightmode.postgres.sql.login import connect
 
 POLL_S: Final = 0.05
 _RECONNECT_S: Final = 0.5
@@ -60,7 +61,7 @@ class LockWatch:
             await asyncio.sleep(_RECONNECT_S)
 
     async def _watch(self, is_needed: Callable[[], bool]) -> None:
-        async with await psycopg.AsyncConnection.connect(self._address, autocommit=True) as connection:
+        async with await connect(self._address) as connection:
             await connection.execute(_PIN)
             self.is_connected.set()
             while True:
