@@ -347,12 +347,13 @@ need_for_bench() { # need_for_bench NAME [ARGUMENT…]: what it runs besides the
     local major
     case $1 in
         dashboard) need browser ;;
-        deploys | migrations) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
+        deploys) if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
         entry) need wrk ;;
         hold | patroni) need peers ;;
         images) need hosts images ;;
         instructions) need valgrind ;;
         major_upgrade | schemas | sizes) need_conda postgresql=18 ;;
+        migrations) need_conda seaweedfs=4.18; if [ "$EUID" -eq 0 ]; then need hosts; need_image; fi ;;
         ntfy | outages) need_conda ntfy=2.21.0 ;;
         overload) need node; need_node_driver; need_overload_servers ;;
         proxy | proxy_cluster) need peers; need_new_pgbouncer ;;
