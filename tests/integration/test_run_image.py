@@ -226,6 +226,17 @@ def test_pruning_frees_a_deleted_release_and_a_failed_load_on_a_full_disk(machin
     assert machine.run("kept", "command", "cat /kept.txt") == (0, "1")
 
 
+def test_a_load_first_frees_a_deleted_release_and_a_failed_load(machine: Machine) -> None:
+    machine.load("old", {"old.txt": "1"})
+    shutil.rmtree(machine.lib / "app/releases/old")
+    machine.load("one", {"kept.txt": "1"})
+    assert machine.list_stored_files() == {"kept.txt"}
+    machine.add("failed", {"a.txt": "1"}, write_tar({"c.txt": "1" * 9999})[:5000])
+    assert machine.call_loader("failed", "load")[0] == 1
+    machine.load("two", {"kept.txt": "1"}, {"new.txt": "1"})
+    assert machine.list_stored_files() == {"kept.txt", "new.txt"}
+
+
 def test_a_job_has_time_to_finish_behind_any_entrypoint(machine: Machine) -> None:
     init = Path(str(shutil.which("catatonit"))).read_bytes()
     files = {"catatonit": Entry(init), "job": WAITS, "plain.sh": '"$@"\ntrue'}

@@ -166,11 +166,25 @@ def prune_store(loading: Loading) -> set[str]:
     return {digest for stack in kept_stacks for digest in stack}
 
 
+def find_tidy_layers(loading: Loading) -> set[str] | None:
+    """Return the digests of the stored layers, or None if there is something to prune.  This is quicker than podman."""
+    store = Path(loading.store_dir)
+    layers, images = (_read_index(store, kind) for kind in ("layers", "images"))
+    tags = [[name.removeprefix(f"{_REPOSITORY}:") for name in image.get("names", ())] for image in images]
+    is_needed = all(any(Path(loading.releases_dir, name).exists() for name in names) for names in tags)
+    used = {record.get(key) for records, key in ((layers, "parent"), (images, "layer")) for record in records}
+    is_whole = all(layer["id"] in used and "diff-digest" in layer and not layer.get("flags") for layer in layers)
+    return {layer["diff-digest"] for layer in layers} if layers and is_needed and is_whole else None
+
+
+def _read_index(store: Path, kind: str) -> list[dict[str, Any]]:
+    index = store / f"overlay-{kind}" / f"{kind}.json"
+    return (json.loads(index.read_bytes()) if index.exists() else None) or []
+
+
 def list_layer_stacks(store: Path) -> list[list[str]]:
     """Return the digests from the bottom up, for each complete layer that has no other on top of it."""
-    index = store / "overlay-layers" / "layers.json"
-    records = json.loads(index.read_bytes()) if index.exists() else []
-    layers = {record["id"]: record for record in records if "diff-digest" in record}
+    layers = {record["id"]: record for record in _read_index(store, "layers") if "diff-digest" in record}
     stacks = []
     for top in sorted(layers.keys() - {layer.get("parent") for layer in layers.values()}):
         stack = list[str]()
@@ -205,7 +219,7 @@ def load(loading: Loading, release: str, image: dict[str, Any]) -> None:
     if image["architecture"] != needed:
         text = f"the image is for {image['architecture']}, and this machine needs {needed}."
         sys.exit(f'{text} Set `platform = "linux/{needed}"` in [app.image]')
-    stored_diff_ids = prune_store(loading)
+    stored_diff_ids = find_tidy_layers(loading) or prune_store(loading)
     _start_watching_disk(loading)
     tag = f"{_REPOSITORY}:{release}"
     _podman("tag", _pull(loading, image, stored_diff_ids), tag)
