@@ -52,6 +52,12 @@ def test_a_slow_release_and_one_whose_tasks_fail_are_gone_within_three_minutes(t
     assert [outcome for outcome in outcomes if outcome.gone_s is None or outcome.gone_s > 180] == []
 
 
+def test_a_few_stray_failures_early_in_a_trial_do_not_count_against_the_previous_release() -> None:
+    gone_s = WatchedRun(Trouble.FAILING_TASKS, 518).play(watch_s=180.0).gone_s
+    assert gone_s is not None
+    assert gone_s <= 180
+
+
 @pytest.mark.parametrize("seed", [1, 18])
 def test_a_busy_neighbour_is_no_proof_that_the_previous_release_is_faster(seed: int) -> None:
     assert WatchedRun(Trouble.EVERYTHING, seed).play(watch_s=300.0).gone_s is None

@@ -132,6 +132,8 @@ def judge_tasks(
     if len(known) == len(reports) and is_enough and is_patient and runs.failed <= max(runs.succeeded, expected) / 5:
         return weigh_improvement(suspicion, seen)
     # A replaced worker's last tasks fail just after the switch, in one or two slices.
-    if runs.failed > max(runs.succeeded, expected / 2) and runs.failed_slices.bit_count() >= _LASTING_SLICES:
+    # The counted failures may come from the whole time, so they are compared with the most that it could bring.
+    most_expected = suspicion.failures_per_minute * min(60.0, elapsed_s) / 60
+    if runs.failed > max(runs.succeeded, most_expected / 2) and runs.failed_slices.bit_count() >= _LASTING_SLICES:
         return TrialVerdict(False, f"the previous release fails too: {seen}")
     return None if elapsed_s < _LONGEST_TRIAL_S else TrialVerdict(False, f"it did not clearly help: {seen}")
