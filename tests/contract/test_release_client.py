@@ -414,10 +414,10 @@ async def test_a_chosen_release_survives_an_open_deploy_and_a_silent_runner_but_
 
 
 async def test_a_restart_is_ordered_and_joins_only_a_restart_of_the_same_process(bed: Bed) -> None:
-    task = asyncio.create_task(bed.owner.restart(["web"]))
+    task = asyncio.create_task(bed.owner.restart("web"))
     await until(bed.read_order, holds=lambda order: order is not None and order.request.process == "web")
     with pytest.raises(DeployBusy, match="the restart of web"):
-        await bed.owner.restart(["worker-mail"])
+        await bed.owner.restart("worker-mail")
     await bed.end("a", "b", "c")
     await task
 

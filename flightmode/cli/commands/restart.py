@@ -13,7 +13,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DropCommits, TlsDirectory
 from flightmode.cli.output import err, out, print_json
 from flightmode.cli.progress import make_progress_printer
 from flightmode.errors import NotConfirmed, RequestWrong
-from flightmode.model.app.releases import WEB_SERVER
+from flightmode.model.app.releases import ALL_PROCESSES, WEB_SERVER
 from flightmode.model.cluster.member import NodeKind
 from flightmode.model.monitoring.status import Status
 from flightmode.operations.clients.api import fetch_freshest_status
@@ -66,7 +66,7 @@ def _restart_application(cluster_dir: ClusterDir, worker: str | None, *, json: b
     processes = [WEB_SERVER, *(f"worker-{name}" for name in app.workers)] if worker is None else [f"worker-{worker}"]
     began_s = time.monotonic()
     orders = OwnerOrders(Deployer(cluster_dir, make_progress_printer(json=json, words=err)))
-    machines = run_cancellable(orders.restart(processes))
+    machines = run_cancellable(orders.restart(ALL_PROCESSES if len(processes) > 1 else processes[0]))
     took_s = time.monotonic() - began_s
     if json:
         print_json({"processes": processes, "restarted": list(machines), "took_s": round(took_s, 1)})

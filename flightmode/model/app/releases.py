@@ -26,6 +26,8 @@ CHECKS_DUTY: Final = "release-checks"
 KEPT_OUTCOMES: Final = 10
 WEB_SERVER: Final = "web"
 """Stands for the web server in `ReleaseOrder.process`."""
+ALL_PROCESSES: Final = "all"
+"""Stands for the web server and all workers, which then share one drain and one check."""
 RELEASE_SETTINGS: Final = (
     "build",
     "migrate",
@@ -76,7 +78,7 @@ class OrderRequest:
     digest: str = ""
     """The SHA-256 of a deploy's archive."""
     process: str = ""
-    """For a restart: `WEB_SERVER`, or `worker-NAME`."""
+    """For a restart: `WEB_SERVER`, `worker-NAME`, or `ALL_PROCESSES`."""
     without: tuple[str, ...] = ()
     stops_at_findings: bool = False
     """Whether a definite finding that the running release lacks stops the deploy."""

@@ -1,6 +1,7 @@
 """Restarts the application on one machine without a pause: drain, act, check, undrain."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import replace
 
 from flightmode.config.derived.derive_entry_site import candidate_app_machines
 from flightmode.errors import ReleaseUnhealthy, RequestWrong
@@ -62,8 +63,8 @@ async def restart_locked_machine(
     await check_and_undrain(machines, traffic, machine, units, undrain=not is_behind)
 
 
-async def restart_everywhere(machines: DeployMachines, traffic: DeployTraffic, unit: str) -> tuple[str, ...]:
-    """Restart one unit on each locked machine that has a release, and return these machines.
+async def restart_everywhere(machines: DeployMachines, traffic: DeployTraffic, units: Sequence[str]) -> tuple[str, ...]:
+    """Restart these units on each locked machine that has a release, and return these machines.
 
     Raises ReleaseUnhealthy at the first machine that does not recover, and leaves the others alone.
     """
@@ -72,32 +73,41 @@ async def restart_everywhere(machines: DeployMachines, traffic: DeployTraffic, u
     names = [machine.name for machine in machines.present if machine.current and machine.current == record.good]
     if not names:
         raise RequestWrong("no machine that answers has the current release", hint="flightmode status")
-    await name_layer_files(machines, names, unit=unit)
+    await name_layer_files(machines, names, unit=units[0] if len(units) == 1 else "")
     check = steps.CheckHealth(0.0, is_steady=False, units=())
     problems = await try_on_each(names, lambda name: machines.run_checked_step(name, check))
-    is_web = unit == machines.instance.web_unit
-    # The check takes its first unit for the web server.
-    checked_units = [unit] if is_web else [machines.instance.web_unit, unit]
+    web_unit = machines.instance.web_unit
+    is_web = web_unit in units
+    workers = [unit for unit in units if unit != web_unit]
     for name in sort_idle_first(names, problems, record.drained, await traffic.list_user_drains()):
         if is_web:
             await traffic.drain_machine(name, is_up=name not in problems)
-        machines.report(f"{name}: restarting {unit}")
-        if problem := await machines.try_step(name, RestartUnit(unit)):
-            machines.report(Caution(f"{name}: {problem.text}"))
-        await check_and_undrain(machines, traffic, name, checked_units, undrain=is_web)
+        for unit in units:
+            machines.report(f"{name}: restarting {unit}")
+            if problem := await machines.try_step(name, RestartUnit(unit)):
+                machines.report(Caution(f"{name}: {problem.text}"))
+        # The check takes its first unit for the web server.
+        await check_and_undrain(machines, traffic, name, [web_unit, *workers], undrain=is_web)
     return tuple(names)
 
 
 async def check_and_undrain(
     machines: DeployMachines, traffic: DeployTraffic, machine: str, units: Sequence[str], *, undrain: bool = True
 ) -> None:
-    """Check the health page and these units, and undrain.  Raises ReleaseUnhealthy."""
+    """Check the health page and these units, and undrain.  Raises ReleaseUnhealthy.
+
+    As in a deploy, customers return while the workers have yet to show that they stay up.
+    """
     check = steps.CheckHealth(machines.config.app.start_s, is_steady=True, units=tuple(units))
-    problem = await machines.run_checked_step(machine, check)
+    hands_over = undrain and len(units) > 1
+    problem = await machines.run_checked_step(machine, replace(check, hands_over=hands_over))
     if problem is None:
         machines.report(f"{machine}: the application is healthy")
         if undrain:
             problem = await traffic.undrain_machine(machine, is_up=True)
+    if problem is None and hands_over:
+        machines.report(f"{machine}: checking that the workers stay up")
+        problem = await machines.run_checked_step(machine, replace(check, takes_over=True))
     if problem:
         quoted = "".join(f"\n  | {line}" for line in problem.text.splitlines())
         raise ReleaseUnhealthy(

@@ -237,6 +237,7 @@ class CheckHealth(LockedStep):
     units: tuple[AppUnit, ...] | None = None
     checks_assets: bool = False
     takes_over: bool = False
+    hands_over: bool = False
 
     def render_change(self, config: Config) -> str:
         return unit_scripts.check_health(
@@ -246,6 +247,7 @@ class CheckHealth(LockedStep):
             units=self.units,
             checks_assets=self.checks_assets,
             takes_over=self.takes_over,
+            hands_over=self.hands_over,
         )
 
 

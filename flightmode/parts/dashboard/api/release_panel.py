@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from flightmode.errors import NoEarlierRelease, NotAllowed
 from flightmode.model.app.releases import (
+    ALL_PROCESSES,
     WEB_SERVER,
     OrderKind,
     OrderOutcome,
@@ -70,7 +71,7 @@ def describe_order(request: OrderRequest) -> str:
             return f"Deploy of {request.release}"
         case OrderKind.ROLLBACK:
             return f"Rollback to {request.release or 'the previous release'}"
-        case OrderKind.RESTART if request.process == WEB_SERVER:
+        case OrderKind.RESTART if request.process in (WEB_SERVER, ALL_PROCESSES):
             return "Restart of the application"
         case OrderKind.RESTART:
             return f"Restart of the worker {request.process.removeprefix('worker-')}"

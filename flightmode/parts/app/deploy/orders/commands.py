@@ -140,21 +140,18 @@ class OwnerOrders:
             )
         return await self._roll_back_by_ssh(unseen.release, cause)
 
-    async def restart(self, processes: Sequence[str]) -> tuple[str, ...]:
-        """Restart these processes with one order each, and return the machines."""
-        restarted = dict[str, None]()
+    async def restart(self, process: str) -> tuple[str, ...]:
+        """Order a restart, and return the machines."""
         async with AsyncExitStack() as stack:
             client = await self._open_client(stack)
             if lacking := await client.find_nodes_without_orders():
                 text = f"{_describe_nodes_without_orders(lacking)}.\nUpgrade or provision the cluster."
                 raise RequestRefused(text, hint="flightmode upgrade", changed_nothing=True)
-            for process in processes:
-                request = OrderRequest(secrets.token_hex(8), OrderKind.RESTART, process=process)
-                machines = require_result(await client.carry_out(request)).restarted
-                restarted |= dict.fromkeys(machines)
-                for machine in machines:
-                    note_change(f"restart {process}", machine)
-        return tuple(restarted)
+            request = OrderRequest(secrets.token_hex(8), OrderKind.RESTART, process=process)
+            machines = require_result(await client.carry_out(request)).restarted
+        for machine in machines:
+            note_change(f"restart {process}", machine)
+        return machines
 
     async def fetch_record(self) -> ReleasesRecord:
         """Return the cluster's record.  If the nodes don't know the releases, read them from the machines."""

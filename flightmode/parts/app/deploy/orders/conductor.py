@@ -23,7 +23,7 @@ from flightmode.errors import (
     ReleaseUnhealthy,
 )
 from flightmode.model.app.release_watch import ReleaseWatch, Symptom, TrialVerdict
-from flightmode.model.app.releases import WEB_SERVER, DeployResult, OrderKind, OrderRequest
+from flightmode.model.app.releases import ALL_PROCESSES, WEB_SERVER, DeployResult, OrderKind, OrderRequest
 from flightmode.model.web.entry_overview import EntryOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -45,6 +45,7 @@ from flightmode.parts.app.deploy.rules.release_comparison import begin_watch, is
 from flightmode.parts.app.machines.deploy_machines import CATCH_UP_HOLDER, DeployMachines
 from flightmode.parts.app.machines.links import MachineLink, open_links
 from flightmode.parts.app.machines.trusted_digests import compute_digest
+from flightmode.parts.app.machines.unit_scripts import list_app_units
 from flightmode.parts.app.release.archive import read_image, read_plan
 from flightmode.parts.entry.state.node_requests import fetch_overview
 
@@ -306,9 +307,10 @@ class Conductor:
         machines.refuse_disputed_record()
         process = self._request.process
         unit = machines.instance.web_unit if process == WEB_SERVER else machines.instance.unit_name(process)
+        units = list_app_units(machines.config) if process == ALL_PROCESSES else [unit]
         for name in machines.left_out:
             self.session.report(Caution(f"{name} does not answer, so nothing is restarted there."))
-        restarted = await restart_everywhere(machines, change.traffic, unit)
+        restarted = await restart_everywhere(machines, change.traffic, units)
         return DeployResult(restarted, machines.record.good, restarted=restarted)
 
     async def _catch_up(self, cluster_dir: ClusterDir, machines: ConductedMachines) -> DeployResult:

@@ -24,6 +24,7 @@ from flightmode.errors import (
 from flightmode.model.app.deploy_record import RELEASE_NAME, DeployRecord
 from flightmode.model.app.release_watch import ReleaseWatch, Suspicion, Symptom, begin_return_watch, is_watched
 from flightmode.model.app.releases import (
+    ALL_PROCESSES,
     KEPT_OUTCOMES,
     RELEASE_SETTINGS,
     WEB_SERVER,
@@ -112,7 +113,8 @@ def validate_order(order: ReleaseOrder, targets: OrderTargets) -> None:
         _require_empty(request.kind, digest=request.digest, holders=order.holders)
     if request.kind is OrderKind.RESTART:
         _require_empty(request.kind, release=request.release)
-        _require_known("process", (request.process,), (WEB_SERVER, *(f"worker-{name}" for name in targets.workers)))
+        processes = (WEB_SERVER, *(f"worker-{name}" for name in targets.workers), ALL_PROCESSES)
+        _require_known("process", (request.process,), processes)
     else:
         _require_empty(request.kind, process=request.process)
     if request.release or request.is_chosen or request.kind is OrderKind.DEPLOY:
@@ -264,7 +266,8 @@ def describe_order(record: ReleasesRecord) -> str:
     assert record.order is not None
     request = record.order.request
     if request.kind is OrderKind.RESTART:
-        return f"restart {'the web server' if request.process == WEB_SERVER else request.process}"
+        names = {WEB_SERVER: "the web server", ALL_PROCESSES: "the web server and the workers"}
+        return f"restart {names.get(request.process, request.process)}"
     if request.kind is OrderKind.DEPLOY:
         return f"deploy {request.release}"
     if request.kind is OrderKind.CATCH_UP:

@@ -37,8 +37,9 @@ from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.lock_scripts import BUSY
 from flightmode.remote.port import RemoteCommandResult
 from tests.tiers.marks import every_other_in_core
+from tests.unit.parts.app.deploy import conducted_cluster
 from tests.unit.parts.app.deploy.conducted_cluster import ARCHIVE, DIGEST, Cluster, Runner, count_start
-from tests.unit.parts.app.deploy.two_machines import Host, Killed
+from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, Host, Killed
 
 
 @pytest.fixture
@@ -279,6 +280,19 @@ async def test_a_restarted_worker_is_not_taken_for_the_web_server(
     await cluster.order(OrderKind.RESTART, process="worker-mail")
     assert performed[-3].units == ("flightmode-app.service", "flightmode-worker-mail.service")
     assert cluster.drained == set()
+
+
+async def test_a_restart_of_everything_takes_one_turn_for_each_machine_and_undrains_before_the_workers_check(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(conducted_cluster, "WITH_ENTRY", f'{WITH_ENTRY}workers = {{ mail = "send" }}')
+    cluster = Cluster(monkeypatch, tmp_path)
+    await cluster.deploy("a")
+    assert (await cluster.order(OrderKind.RESTART, process="all")).result.restarted == ("ams", "fra")
+    assert cluster.story == "drain ams, restart ams, undrain ams, drain fra, restart fra, undrain fra"
+    cluster.crashing_workers = "a"
+    assert (await cluster.order(OrderKind.RESTART, process="all")).error.code == ReleaseUnhealthy.code
+    assert cluster.story == "drain ams, restart ams, undrain ams"
 
 
 async def test_a_superseded_conductor_changes_no_further_machine(cluster: Cluster) -> None:

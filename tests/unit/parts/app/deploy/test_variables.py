@@ -245,6 +245,8 @@ def test_a_worker_that_crashes_with_any_values_does_not_stop_the_way_back(shop: 
     shop.site.crashing_workers = "a"
     shop.machines["ams"].disk.program("bin/systemctl", "#!/bin/sh\necho MainPID=0")
     assert shop.types("set", "MODE=new").status == AppChangeFailed.exit_status
+    # Customers return during the workers' check, but the next machine waits for it.
+    assert shop.site.story == "drain ams, restart ams, undrain ams, drain ams, restart ams, undrain ams"
     assert (shop.toml.read_text(), shop.list_work_for_provision(), shop.site.drained) == (settings, [], set())
 
 
