@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, cast
 
 from flightmode.errors import HostUnreachable
-from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.rollout import DeployRollout
 from flightmode.parts.app.deploy.rules.next_step import DeployInputs, DeployProgress
@@ -34,7 +33,8 @@ class Conductor:
         self.left_held: list[str] = []
         """The machines that it could reach at its end, and that still held requests for it."""
         self._world = world
-        self._machines = _Machines(world, {machine.name: _Link(world, self, machine) for machine in world.machines})
+        links = {machine.name: _Link(world, self, machine) for machine in world.machines if not machine.is_gone}
+        self._machines = _Machines(world, links)
         self.token = self._machines.token
         self.task = asyncio.create_task(self._deploy())
 
@@ -53,7 +53,11 @@ class Conductor:
             self.ended_s = min(self.ended_s, now_s())
             for machine in self._world.machines:
                 is_held = not machine.is_open.is_set() and machine.periods[-1].token == self.token
-                if is_held and not self.is_dead and machine.name not in self._world.troubled:
+                # After the loss of a machine, the next conductor takes over a hold that a commit may need.
+                is_handed_over = self._machines.lost and (
+                    self._world.has_changed_schema or self._world.record.held_attempt
+                )
+                if is_held and not (self.is_dead or is_handed_over) and machine.name not in self._world.troubled:
                     self.left_held.append(machine.name)
 
 
@@ -89,13 +93,15 @@ class _Link:
 
 class _Machines(DeployMachines):
     def __init__(self, world: MigrationWorld, links: Mapping[str, _Link]) -> None:
-        record = DeployRecord(history=("a",), target="b", attempt="b.1")
-        super().__init__(world.config, links, lambda _: None, known=record)
+        super().__init__(world.config, links, lambda _: None, keys=("key",), known=world.record)
         self._world = world
 
     async def read_state(self) -> None:
         await run_on_each(self.links, lambda name: self.run_step(name, steps.Inspect()))
-        self.seen = {machine.name: machine.state for machine in self._world.machines}
+        self.seen = {machine.name: machine.state for machine in self._world.machines if machine.name in self.links}
+
+    async def publish_record(self) -> None:
+        self._world.record = self.record
 
 
 class _Rollout(DeployRollout):

@@ -44,6 +44,10 @@ class MigrationMachine:
         self.is_open.set()
         self.running_requests = 0
         self.is_cut = False
+        self.is_gone = False
+        """Whether it stays away, so that the next conductor leaves it out."""
+        self.migrated_s = math.inf
+        self.switched_s = math.inf
         self.files = defaultdict[str, GuardFiles](GuardFiles)
         self._run_migration = run_migration
         self._start_s = start_s
@@ -113,10 +117,12 @@ class MigrationMachine:
         if step.is_paused or '{"kind": "incompatible"' in files.events:
             self.state = replace(self.state, incompatible=step.attempt)
         self.state = replace(self.state, migrated=step.attempt)
+        self.migrated_s = now_s()
         return RemoteCommandResult(0, files.events, "")
 
     async def _switch(self, step: Switch) -> None:
         self.state = replace(self.state, current=step.release, has_passed=False)
+        self.switched_s = min(self.switched_s, now_s())
         if not self.is_open.is_set():
             self.periods[-1].switch_s = now_s()
         await asyncio.sleep(self._start_s)
@@ -125,11 +131,15 @@ class MigrationMachine:
         self.state = replace(self.state, has_passed=True, is_paused=self.state.is_paused and step.keeps_paused)
 
     def _change_hold(self, action: str) -> None:
-        self._held_kind = {"renew": self._held_kind, "end": ""}.get(action, action)
+        self._held_kind = request_hold.choose_kind(self._held_kind, action)
         if self._lease is not None:
             self._lease.cancel()
-        if action != "renew":
+        if action not in ("renew", "overdue") or not self._held_kind:
             self._open()
+        elif not self.is_open.is_set() and self.periods[-1].kind != self._held_kind:
+            # The waiting requests stay.
+            self.periods[-1].ended_s = now_s()
+            self.periods.append(HeldPeriod(self._held_kind, self._owner, now_s()))
         if self._held_kind:
             if self.is_open.is_set():
                 self.periods.append(HeldPeriod(self._held_kind, self._owner, now_s()))

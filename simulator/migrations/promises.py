@@ -1,5 +1,6 @@
 """What must hold after a run.  The limits are those of docs/how-to/migrations.md, and not the product's constants."""
 
+import math
 from collections.abc import Iterator
 from typing import Final
 
@@ -29,7 +30,13 @@ def measure_longest(world: MigrationWorld) -> dict[str, float]:
 
 
 def list_broken_promises(world: MigrationWorld) -> list[str]:
-    return [*_check_holds(world), *_check_machines(world), *_check_commit(world), *_check_waits(world)]
+    return [
+        *_check_holds(world),
+        *_check_machines(world),
+        *_check_commit(world),
+        *_check_waits(world),
+        *_check_loss(world),
+    ]
 
 
 def _measure_orphaned_s(world: MigrationWorld, period: HeldPeriod) -> float:
@@ -60,7 +67,7 @@ def _check_holds(world: MigrationWorld) -> Iterator[str]:
 
 def _check_machines(world: MigrationWorld) -> Iterator[str]:
     yield from (f"the workers on {each.name} stay paused" for each in world.machines if each.state.is_paused)
-    releases = {machine.state.current for machine in world.machines}
+    releases = {machine.state.current for machine in world.machines if not machine.is_gone}
     if len(releases) > 1:
         yield "the machines have different releases"
 
@@ -70,11 +77,22 @@ def _check_commit(world: MigrationWorld) -> Iterator[str]:
         return
     if not world.was_commit_held:
         yield "an incompatible change was committed outside a hold"
-    held_s = _MIGRATION_S - world.config.app.lock_timeout_s - _SLACK_S
     is_complete = world.database.commits == len(world.transactions)
     after_s = (visit.admitted_s - world.incompatible_s for visit in world.visits if visit.release == "a")
-    if is_complete and any(0 < each < held_s for each in after_s):
+    if is_complete and any(each > 0 for each in after_s):
         yield "the old release has got a request on the new schema"
+
+
+def _check_loss(world: MigrationWorld) -> Iterator[str]:
+    """After an incompatible commit, the other machine starts the release as soon as any has finished the migration."""
+    survivors = [machine for machine in world.machines if not machine.is_gone]
+    if len(survivors) == len(world.machines) or world.pauses:
+        return
+    for machine in survivors:
+        if machine.switched_s > machine.migrated_s + _SLACK_S:
+            yield f"the lost machine has delayed the switch of {machine.name}"
+        if machine.state.current == "b" and all(period.switch_s == math.inf for period in machine.periods):
+            yield f"{machine.name} has switched outside a hold"
 
 
 def _check_waits(world: MigrationWorld) -> Iterator[str]:

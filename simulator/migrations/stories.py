@@ -1,6 +1,7 @@
 """The faults that a seed chooses."""
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -56,6 +57,17 @@ async def lose_machine(world: MigrationWorld) -> None:
     machine.is_cut = False
 
 
+async def lose_machine_after_commit(world: MigrationWorld) -> None:
+    """It never returns."""
+    while world.incompatible_s == math.inf:  # noqa: ASYNC110 - it may never come
+        await asyncio.sleep(0.02)
+    world.faults.add("loss")
+    machine = world.random.choice(world.machines)
+    world.troubled.add(machine.name)
+    machine.is_cut = machine.is_gone = True
+    machine.lose_power()
+
+
 async def delay_steps(world: MigrationWorld) -> None:
     """Some messages come late, so others overtake them."""
     await _wait_for_moment(world, "late")
@@ -83,7 +95,7 @@ async def mix_faults(world: MigrationWorld) -> None:
     await asyncio.gather(*(fault(world) for fault in world.random.sample(faults, world.random.randint(1, 3))))
 
 
-STORIES: Final[tuple[Story, ...]] = (deploy_calmly, kill_conductor, fail_over, mix_faults)
+STORIES: Final[tuple[Story, ...]] = (deploy_calmly, kill_conductor, fail_over, lose_machine_after_commit, mix_faults)
 
 
 async def _wait_for_moment(world: MigrationWorld, fault: str) -> None:
@@ -121,7 +133,7 @@ async def _play(story: Story, world: MigrationWorld, errors: list[str]) -> Migra
     faults.cancel()
     # Late messages arrive, and leases run out.
     await asyncio.sleep(60)
-    ending = "deployed" if world.machines[0].state.current == "b" else "stopped"
+    ending = "deployed" if any(machine.state.current == "b" for machine in world.machines) else "stopped"
     if any(machine.periods for machine in world.machines):
         ending += " with a pause" if world.pauses else " with a hold"
     run = MigrationRun([*errors, *list_broken_promises(world)], ending, measure_longest(world))

@@ -8,6 +8,7 @@ from typing import Final
 
 from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError
+from flightmode.model.app.deploy_record import DeployRecord
 from simulator.migrations.conductor import Conductor
 from simulator.migrations.database import MigrationDatabase, now_s
 from simulator.migrations.guard import GuardFiles, SimulatedGuard, run_tool
@@ -59,6 +60,7 @@ class MigrationWorld:
         self.slow_share = random.choice((0.0, 0.0, 0.1))
         """Of the requests, those that run for seconds before their query."""
         self.transactions = [self._write_transaction(number) for number in range(random.randint(1, 3))]
+        self.record = DeployRecord(history=("a",), target="b", attempt="b.1")
         self.conductors: list[Conductor] = []
         self.visits: list[Visit] = []
         self.incompatible_s = math.inf
@@ -69,6 +71,11 @@ class MigrationWorld:
         """The machines that have been lost or slow."""
         self.late_s = dict[str, float]()
         """How late a message from or to a machine may be."""
+
+    @property
+    def has_changed_schema(self) -> bool:
+        """Whether the old release no longer fits it.  A complete migration in a pause counts as such."""
+        return self.incompatible_s < math.inf or any(machine.state.incompatible for machine in self.machines)
 
     def _write_transaction(self, number: int) -> list[str]:
         random = self.random
@@ -124,7 +131,7 @@ class MigrationWorld:
 
     async def _visit(self, machine: MigrationMachine) -> None:
         began_s = now_s()
-        if not machine.is_open.is_set() and machine.periods[-1].kind == "pause":
+        if machine.is_gone or (not machine.is_open.is_set() and machine.periods[-1].kind != "hold"):
             return
         await machine.is_open.wait()
         admitted_s = now_s()

@@ -141,6 +141,18 @@ async def test_a_deploys_pause_shows_the_maintenance_page_and_counts_the_running
         running.cancel()
 
 
+async def test_an_overdue_hold_shows_the_maintenance_page_and_keeps_its_waiting_requests(tmp_path: Path) -> None:
+    async with start_site(tmp_path) as bed:
+        await change_hold(bed, "web1", "hold", "0.1")
+        held = send(bed, "/order", "POST", data=b"order")
+        await until_requests(bed, running=0, waiting=1)
+        await change_hold(bed, "web1", "overdue")
+        assert ((await bed.ask("web1")).status, bed.apps["web1"].seen) == (503, [])
+        await change_hold(bed, "web1", "end")
+        await change_hold(bed, "web1", "overdue")
+        assert ((await held).status, (await bed.ask("web1")).status) == (200, 200)
+
+
 async def test_a_client_gives_no_command_and_the_application_sees_no_header(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         for method, path in (("GET", "/"), ("POST", "/"), ("GET", bed.entries.site.health_path)):

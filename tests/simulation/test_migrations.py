@@ -12,6 +12,7 @@ from flightmode.parts.app.migration.events import MigrationEvent
 from flightmode.parts.app.migration.rules import locks
 from flightmode.parts.app.migration.rules.locks import TransactionState, Verdict, judge_transaction
 from flightmode.parts.entry.haproxy import request_hold
+from flightmode.parts.entry.haproxy.request_hold import choose_kind
 from simulator.migrations.stories import (
     STORIES,
     Story,
@@ -19,6 +20,7 @@ from simulator.migrations.stories import (
     forge_events,
     kill_conductor,
     lose_machine,
+    lose_machine_after_commit,
     play_story,
 )
 
@@ -42,6 +44,10 @@ def forget_the_last_machine(waiting: dict[str, str], *rest: Any) -> DeployStep |
     return _next_switch_step(waiting, *rest) if len(waiting) > 1 else None
 
 
+def end_when_overdue(previous: str, action: str) -> str:
+    return choose_kind(previous, "end" if action == "overdue" else action)
+
+
 def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
     return judge_transaction(state, 600)
 
@@ -58,7 +64,8 @@ def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
         (next_step, "_next_switch_step", forget_the_last_machine, deploy_calmly, "different releases"),
         (DeployHold, "_stop_requests", do_nothing, deploy_calmly, "committed outside a hold"),
         (DeployHold, "_stop_tasks", do_nothing, deploy_calmly, "committed outside a hold"),
-        (DeployHold.begin, "__defaults__", (2.5,), deploy_calmly, "a request on the new schema"),
+        (request_hold, "choose_kind", end_when_overdue, deploy_calmly, "a request on the new schema"),
+        (GuardedMigration, "_record_hold", do_nothing, lose_machine_after_commit, "has delayed the switch"),
         (locks, "GIVE_WAY_S", 1.5, deploy_calmly, "behind a waiting migration"),
         (locks, "judge_transaction", ignore_the_budget, deploy_calmly, "beyond the budget"),
     ],

@@ -32,6 +32,13 @@ class DeployRecord:
     drains: tuple[DeployDrain, ...] = ()
     digests: Mapping[str, str] = field(default_factory=dict)
     """The SHA-256 of each release's archive.  An older version of Flightmode has stored none."""
+    held_attempt: str = ""
+    """The last attempt whose migration was allowed to commit an incompatible change, and may have done so."""
+
+    @property
+    def may_be_incompatible(self) -> bool:
+        """Whether the open deploy may have committed an incompatible change.  Its machine may be unable to tell."""
+        return bool(self.target) and self.held_attempt == self.attempt != ""
 
     @property
     def good(self) -> str:

@@ -7,8 +7,9 @@ import asyncio
 import math
 import secrets
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, Literal
 
 from flightmode.errors import FlightmodeError
 from flightmode.model.text.plural import format_count
@@ -30,7 +31,7 @@ from flightmode.parts.entry.haproxy.request_hold import LEASE_S
 from flightmode.process.background_tasks import start_reported_task
 
 MIGRATION_HOLD_S: Final = 15.0
-"""How long requests wait for the rest of a migration.  After that, the old release serves what it still can."""
+"""How long requests wait for the rest of a migration.  After that, visitors get the maintenance page."""
 SWITCH_HOLD_S: Final = 30.0
 """How long they wait for the new release to start."""
 _DRAINS_S: Final = (1.0, 1.0, 3.0)
@@ -55,15 +56,15 @@ class DeployHold:
 
     @property
     def is_held(self) -> bool:
-        """Whether it has begun, and has neither ended nor reached its time limit."""
-        return self._renewal is not None and not self._renewal.done() and _now_s() < self._deadline_s
+        """Whether it has begun, and has not ended."""
+        return self._renewal is not None and not self._renewal.done()
 
     async def begin(self, within_s: float = MIGRATION_HOLD_S) -> Problem | None:
-        """Pause the workers and hold the requests, unless that is done.  A hold expires `within_s` from now."""
+        """Pause the workers and hold the requests, unless that is done.
+
+        `within_s` from now, a hold is *overdue*: it goes on, but new requests get the maintenance page.
+        """
         if not self.is_held:
-            # A hold that has reached its limit may still be telling the machines so.
-            if self._renewal is not None:
-                await asyncio.wait([self._renewal])
             await self._stop_tasks()
             # The running requests may take longer than a lease.
             self._deadline_s = math.inf
@@ -82,15 +83,19 @@ class DeployHold:
 
     async def end(self, *, resumes_workers: bool = False) -> None:
         """Release the requests.  On an unreachable machine, the hold expires."""
-        if self._renewal is not None:
-            self._renewal.cancel()
-            await asyncio.wait([self._renewal])
+        await self.stop_renewing()
         resumed = self._stopped_workers if resumes_workers else []
         if self._renewal is not None or resumed:
             await self._tell_machines("end", resumed)
         self._renewal = None
         if resumes_workers:
             self._stopped_workers = []
+
+    async def stop_renewing(self) -> None:
+        """Let the hold expire on the machines."""
+        if self._renewal is not None:
+            self._renewal.cancel()
+            await asyncio.wait([self._renewal])
 
     async def _stop_tasks(self) -> None:
         machines = self._machines
@@ -133,19 +138,23 @@ class DeployHold:
 
     async def _keep_renewing(self) -> None:
         renewed_s = _now_s()
+        is_overdue = False
         while True:
             await asyncio.sleep(0.25)
-            if _now_s() >= self._deadline_s:
-                break
-            if _now_s() - renewed_s >= _RENEW_S:
+            has_become_overdue = not is_overdue and _now_s() >= self._deadline_s
+            if has_become_overdue:
+                is_overdue = True
+                text = "Requests can't wait any longer, so visitors get the maintenance page until the switch."
+                self._machines.report(Caution(text))
+            if has_become_overdue or _now_s() - renewed_s >= _RENEW_S:
                 renewed_s = _now_s()
-                await self._tell_machines("renew")
-        await self._tell_machines("end")
-        self._machines.report(Caution("The hold has reached its time limit, so requests may fail until the switch."))
+                await self._tell_machines("overdue" if is_overdue else "renew")
 
-    async def _tell_machines(self, action: str, resumed: list[str] | None = None) -> None:
+    async def _tell_machines(
+        self, action: Literal["renew", "overdue", "end"], resumed: list[str] | None = None
+    ) -> None:
         async def tell(name: str) -> None:
-            step = ChangeHold("renew" if action == "renew" else "end", resumes_workers=name in (resumed or ()))
+            step = ChangeHold(action, resumes_workers=name in (resumed or ()))
             # The rollout's next step reports a lost machine.
             with suppress(FlightmodeError, TimeoutError):
                 async with asyncio.timeout(_RENEW_S):
@@ -165,6 +174,8 @@ class GuardedMigration:
         self._seen = ""
         """The complete lines of the events file so far.  They are ASCII."""
         self._holds = 0
+        self._is_repeated = machines.record.may_be_incompatible
+        """Whether an interrupted run may have committed an incompatible change."""
         self.incompatible = ""
         """The incompatible changes that it is known to have committed."""
 
@@ -179,8 +190,9 @@ class GuardedMigration:
                     await self._follow(event)
             result = await migration
         except FlightmodeError:
-            with suppress(FlightmodeError):
-                await machines.run_step(self._name, GrantHold(self._guard, REFUSAL))
+            if self._name not in machines.lost:
+                with suppress(FlightmodeError):
+                    await machines.run_step(self._name, GrantHold(self._guard, REFUSAL))
             raise
         finally:
             migration.cancel()
@@ -188,9 +200,20 @@ class GuardedMigration:
         for event in self._parse(result.out[len(self._seen) :] if result.status == 0 else ""):
             if event.kind is not EventKind.HOLD:
                 await self._follow(event)
-        if not self.incompatible:
-            await self._hold.end()
+        await self._release_hold()
         return find_problem(result)
+
+    async def _release_hold(self, *, resumes_workers: bool = False) -> None:
+        """End the hold, unless a committed change may need it."""
+        if not self.incompatible and not self._is_repeated:
+            await self._hold.end(resumes_workers=resumes_workers)
+            await self._record_hold(is_held=False)
+
+    async def _record_hold(self, *, is_held: bool) -> None:
+        record = self._machines.record
+        if record.may_be_incompatible != is_held:
+            changed = replace(record, held_attempt=record.attempt if is_held else "")
+            await self._machines.save_record(changed, busy=self._name)
 
     async def _read_events(self, migration: asyncio.Task[object]) -> str | None:
         """Return the guard's new events.  None: the migration has ended, or its machine is too old for a guard."""
@@ -217,7 +240,7 @@ class GuardedMigration:
                 machines.report(f"the migration {event.text}, so the running release must wait")
                 await machines.run_step(self._name, GrantHold(self._guard, await self._hold_for(event)))
             case EventKind.RELEASE:
-                await self._hold.end(resumes_workers=True)
+                await self._release_hold(resumes_workers=True)
             case EventKind.INCOMPATIBLE:
                 self.incompatible = event.text
                 if not can_hold(machines.config):
@@ -237,4 +260,6 @@ class GuardedMigration:
         if not self._hold.is_held and (problem := await self._hold.begin()):
             self._machines.report(Caution(problem.text))
             return REFUSAL
+        # Before the commit, because the machine may be lost with all that it knows.
+        await self._record_hold(is_held=True)
         return event.number

@@ -80,7 +80,7 @@ class StopTasks(ConcurrentStep):
 class ChangeHold(ConcurrentStep):
     """Run an action of `request_hold.main`."""
 
-    action: Literal["hold", "pause", "renew", "end"]
+    action: Literal["hold", "pause", "renew", "overdue", "end"]
     wait_s: Annotated[float, Field(ge=0, le=3600)] = 0.0
     resumes_workers: bool = False
 
@@ -145,6 +145,7 @@ def _build_guard_settings(config: Config, guard: str) -> GuardSettings:
         can_hold=can_hold(config),
         events_file=_name_file(at, guard, "events"),
         grant_file=_name_file(at, guard, "grant"),
+        lock_file=at.lock_owner_file,
     )
 
 

@@ -107,10 +107,14 @@ class DeployRollout:
         self._hold = DeployHold(machines, is_pause=inputs.pauses)
         try:
             await self._run_steps(inputs)
-        except BaseException:
+        except BaseException as failure:
             # A migration that has its hold runs on, and may commit.
-            is_unchanged = self._fits_old_release() and not self._hold.is_held and not self.progress.switched
-            await self._hold.end(resumes_workers=is_unchanged)
+            may_misfit = machines.record.may_be_incompatible or not self._fits_old_release()
+            if may_misfit and isinstance(failure, HostUnreachable):
+                # The next attempt takes the hold over.  Without one, it expires.
+                await self._hold.stop_renewing()
+            else:
+                await self._hold.end(resumes_workers=not (may_misfit or self._hold.is_held or self.progress.switched))
             raise
         await self._hold.end()
         if not self._fits_old_release():
@@ -131,6 +135,9 @@ class DeployRollout:
             if step.kind in _CHECK_ALL_UNITS and is_schema_incompatible(machines.record, machines.present):
                 problems = await self._mark_serving(problems)
             self._remember(step, problems)
+            # Requests are waiting for the switch, which a lost machine must not delay.
+            if step.kind is DeployStepKind.MIGRATE and is_schema_incompatible(machines.record, machines.present):
+                continue
             if problems or step.kind in (*_CHANGE_A_MACHINE, *_WAIT):
                 await machines.read_state()
 
@@ -308,6 +315,9 @@ class DeployRollout:
         is_paused = self._hold.is_pause
         if is_paused and (problem := await self._hold.begin()):
             return problem
+        # An interrupted run of it may have committed, so it must finish even without a hold.
+        if machines.record.may_be_incompatible and (problem := await self._hold.begin()):
+            machines.report(Caution(problem.text))
         machines.report(f"{name}: migrating: {machines.config.app.migrate}")
         self.has_migrated = True
         has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
@@ -321,6 +331,8 @@ class DeployRollout:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:
             await self._hold.end()
+        else:
+            machines.seen[name] = replace(machines.seen[name], migrated=machines.record.attempt)
         return problem
 
     async def _switch_all(self, names: Sequence[str], release: str) -> Problems:

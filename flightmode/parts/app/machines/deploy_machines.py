@@ -98,6 +98,8 @@ class DeployMachines:
         """The machines that lack a file which `provision` installs, each with one such file."""
         self.left_out: Collection[str] = ()
         """These machines are locked if they answer, but not changed."""
+        self.lost = set[str]()
+        """The machines whose last step got no answer.  No cleanup waits for them again."""
         self.misfit: Misfit | None = None
         """Why an automatic rollback to the previous release would be unsafe, if this deploy has found a reason."""
         self.token = secrets.token_hex(8)
@@ -174,8 +176,9 @@ class DeployMachines:
         renewal.cancel()
         await asyncio.wait([renewal])
         # The lock ends with the connection or with its lease in any case.
-        with suppress(HostUnreachable):
-            await self.run_step(name, steps.ReleaseLock())
+        if name not in self.lost:
+            with suppress(HostUnreachable):
+                await self.run_step(name, steps.ReleaseLock())
 
     async def _wait_for_leftover_step(self, name: str) -> None:
         reported = ""
@@ -190,7 +193,12 @@ class DeployMachines:
 
     async def run_step(self, name: str, step: steps.MachineStep, stdin: bytes | None = None) -> RemoteCommandResult:
         """Run a step, and return its status and output.  Raises DeployBusy if the step needs a lock that is lost."""
-        result = await self.links[name].perform(step, self.token, stdin)
+        try:
+            result = await self.links[name].perform(step, self.token, stdin)
+        except HostUnreachable:
+            self.lost.add(name)
+            raise
+        self.lost.discard(name)
         if result.status == lock_scripts.BUSY and isinstance(step, steps.LockedStep | steps.ConcurrentStep):
             raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
         return result
@@ -312,11 +320,17 @@ class DeployMachines:
             )
 
     async def save_record(
-        self, record: DeployRecord, on_saved: Callable[[str], None] | None = None, *, begins_change: bool = False
+        self,
+        record: DeployRecord,
+        on_saved: Callable[[str], None] | None = None,
+        *,
+        begins_change: bool = False,
+        busy: str = "",
     ) -> None:
         """Write the record to the machines, and call `on_saved` with each one that has it.
 
-        `begins_change` says that a deploy or a rollback begins with this record.
+        `begins_change` says that a deploy or a rollback begins with this record.  The machine `busy` gets no copy,
+        because that would wait for its running step.
         """
         kept_releases = (*record.history, record.target)
         digests = {release: digest for release, digest in record.digests.items() if release in kept_releases}
@@ -334,7 +348,7 @@ class DeployMachines:
             if on_saved is not None:
                 on_saved(name)
 
-        await run_on_each(self.present_names, save)
+        await run_on_each((name for name in self.present_names if name != busy), save)
 
     async def publish_record(self) -> None:
         """A conductor stores the record in etcd here, before the machines get it.  Over SSH, nothing is done."""

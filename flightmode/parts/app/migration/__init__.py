@@ -22,7 +22,9 @@ Incompatible changes
 After a crash
   If the guard dies, its connections close, and PostgreSQL rolls back.  If the deploy dies, the guard gives up waiting
   for its hold, and a hold that has begun ends by itself (`parts/entry/haproxy/request_hold.py`).  A marker on the
-  migrating machine tells the next run that the schema is incompatible.
+  migrating machine tells the next run that the schema is incompatible.  That machine may be lost, so the deploy also
+  notes each grant in its record.  The next run then repeats the migration elsewhere, and all machines switch at once.
+  Before that, a guard that has its hold and no longer hears of its deploy has stopped the migration.
 
 Reading order
   rules/locks.py       when a migration gives way or is stopped

@@ -24,6 +24,8 @@ class GuardSettings:
     can_hold: bool
     events_file: str
     grant_file: str
+    lock_file: str = ""
+    """The deploy's lock, whose time changes while the deploy reaches this machine."""
 
 
 class EventKind(StrEnum):

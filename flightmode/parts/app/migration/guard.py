@@ -70,7 +70,7 @@ class MigrationGuard:
             async with asyncio.TaskGroup() as group:
                 watching = group.create_task(self._watch.keep_watching(self._has_active_session))
                 judging = group.create_task(self._keep_judging())
-                status = await _run_command(command, redirected)
+                status = await self._run_until_abandoned(command, redirected)
                 watching.cancel()
                 judging.cancel()
         if stop := self._stop:
@@ -86,6 +86,18 @@ class MigrationGuard:
             text = "the migration has not taken the database's port from a variable"
             self._hold.tell(EventKind.CAUTION, f"{text}, {_UNGUARDED}")
         return status
+
+    async def _run_until_abandoned(self, command: Sequence[str], variables: Mapping[str, str]) -> int:
+        async with asyncio.TaskGroup() as group:
+            running = group.create_task(_run_command(command, variables))
+            abandoned = group.create_task(self._hold.wait_until_abandoned())
+            await asyncio.wait([running, abandoned], return_when=asyncio.FIRST_COMPLETED)
+            running.cancel()
+            abandoned.cancel()
+        if not running.cancelled():
+            return running.result()
+        self._stop = abandoned.result()
+        return 1
 
     # Connections
 

@@ -11,6 +11,8 @@ from flightmode.parts.app.migration.events import REFUSAL, EventKind, GuardSetti
 _POLL_S: Final = 0.01
 _GRANT_WITHIN_S: Final = 90.0
 """A deploy answers sooner, even if it waits for workers and for slow requests."""
+_ABANDONED_S: Final = 25.0
+"""Shorter than a conductor needs to give this machine up, and to repeat the migration on another."""
 _NAMED_CHANGES: Final = 3
 
 
@@ -78,6 +80,24 @@ class GuardHold:
         if not self.is_incompatible:
             self.is_incompatible = True
             self.tell(EventKind.INCOMPATIBLE, _summarize(changes))
+
+    async def wait_until_abandoned(self) -> MigrationStopped:
+        """Return when the deploy has fallen silent after it has granted a hold.  Two migrations must never overlap."""
+        renewed_ns: int | None = None
+        renewed_s = time.monotonic()
+        while self.granted_s is None or time.monotonic() - renewed_s < _ABANDONED_S:
+            await asyncio.sleep(_ABANDONED_S / 50)
+            if (changed_ns := self._read_lock_time_ns()) not in (renewed_ns, None):
+                renewed_ns = changed_ns
+                renewed_s = time.monotonic()
+        return MigrationStopped("its deploy no longer answers", "Check `flightmode status`, and deploy again.")
+
+    def _read_lock_time_ns(self) -> int | None:
+        """None: the deploy has given up its lock."""
+        try:
+            return Path(self._settings.lock_file).stat().st_mtime_ns
+        except FileNotFoundError:
+            return None
 
     def _read_grant(self) -> str:
         return Path(self._settings.grant_file).read_text(encoding="utf-8").strip()

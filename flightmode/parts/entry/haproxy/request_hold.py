@@ -30,14 +30,14 @@ def main() -> None:
     """The arguments are the entry's run directory, a file for the state, and the action.
 
     `hold SECONDS` and `pause SECONDS` wait that long for the running requests, and print how many are left.
-    `renew` does nothing after an `end`.
+    `overdue` renews a hold, and shows new requests the maintenance page.  It and `renew` do nothing after an `end`.
     """
     run_dir, state_file, action, *wait_s = sys.argv[1:]
     entry = Path(run_dir)
     with Path(state_file).open("a+", encoding="utf-8") as state:
         fcntl.flock(state, fcntl.LOCK_EX)
         state.seek(0)
-        kind = {"renew": state.read(), "end": ""}.get(action, action)
+        kind = choose_kind(state.read(), action)
         state.truncate(0)
         state.write(kind)
         try:
@@ -49,11 +49,16 @@ def main() -> None:
             sys.exit(f"the web entry does not answer: {failure}")
 
 
+def choose_kind(previous: str, action: str) -> str:
+    """Return the state after an action: `hold`, `overdue`, `pause`, or empty."""
+    return {"renew": previous, "overdue": previous and action, "end": ""}.get(action, action)
+
+
 def apply_hold(entry: Path, kind: str) -> bool:
-    """Begin or renew a `hold` or a `pause`.  Anything else ends both.  Returns False if HAProxy does not run."""
+    """Begin, renew or end that kind of hold.  Returns False if HAProxy does not run."""
     now_s = int(time.time())
     until_s = now_s + (LEASE_S if kind else 0)
-    times = {HELD_UNTIL: until_s + _CHECKS_S, PAUSED_UNTIL: until_s if kind == "pause" else 0}
+    times = {HELD_UNTIL: until_s + _CHECKS_S, PAUSED_UNTIL: until_s if kind in ("pause", "overdue") else 0}
     try:
         for variable, wall_s in times.items():
             # HAProxy 2.6 calls this command experimental.
@@ -67,7 +72,7 @@ def apply_hold(entry: Path, kind: str) -> bool:
         if not kind:
             with suppress(OSError):
                 _ask_scheduler(entry, "hold 0")
-    if kind == "hold":
+    if kind in ("hold", "overdue"):
         _ask_scheduler(entry, f"hold {LEASE_S * 1000}")
     return True
 

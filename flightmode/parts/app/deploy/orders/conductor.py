@@ -224,6 +224,7 @@ class Conductor:
         """Raise DeployUnfinished if a machine was lost before the others began to switch.
 
         That machine may still be migrating.  But after an incompatible migration, only the new release can serve.
+        So one that may have committed is repeated on another machine.  The lost one's guard stops by itself.
         """
         lost = [name for name in machines.left_out if name not in self._request.without]
         record = machines.record
@@ -231,7 +232,8 @@ class Conductor:
         has_begun_switching = any(
             machine.current == release or machine.name in record.drained for machine in machines.present
         )
-        if not lost or has_begun_switching or is_schema_incompatible(record, machines.present):
+        must_finish = record.may_be_incompatible or is_schema_incompatible(record, machines.present)
+        if not lost or has_begun_switching or must_finish:
             return
         if record.target == release:
             await machines.save_record(replace(record, target=""))

@@ -170,6 +170,8 @@ def next_step(
     else:
         step = _next_backward_step(record, machines, inputs, progress)
     # The hold has paused all workers, and each machine resumes its own.
+    if step is not None and step.kind is DeployStepKind.MIGRATE and record.may_be_incompatible:
+        return step
     if step is None or step.kind is not DeployStepKind.SWITCH_ALL:
         step = _keep_tasks_from_older_workers(step, record, machines, progress)
     if step is not None:
@@ -266,6 +268,8 @@ def is_unstarted(record: DeployRecord, machines: Sequence[DeployMachineState]) -
 
 def is_schema_incompatible(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:
     """Whether this deploy's migration is complete, and has left a schema that the earlier releases don't fit."""
+    if record.may_be_incompatible:
+        return any(machine.migrated == record.attempt or machine.current == record.target for machine in machines)
     return any(machine.incompatible == machine.migrated == record.attempt != "" for machine in machines)
 
 
@@ -338,16 +342,22 @@ def _next_forward_step(
         return DeployStep(DeployStepKind.BUILD, lacking, release)
     # The old release is failing, so a run that continues must not repeat the checks first.
     unswitched = tuple(machine.name for machine in machines if machine.current != release)
-    if unswitched and is_schema_incompatible(record, machines):
+    is_incompatible = is_schema_incompatible(record, machines)
+    if unswitched and is_incompatible:
         return DeployStep(DeployStepKind.SWITCH_ALL, unswitched, release)
+    is_new = release != record.good and not record.is_rollback
+    has_migrated = is_incompatible or any(machine.migrated == record.attempt for machine in machines)
+    migrating = next((machine for machine in machines if machine.incompatible == UNFINISHED), machines[0])
+    migration = DeployStep(DeployStepKind.MIGRATE, (migrating.name,), release)
+    needs_migration = inputs.migrates and is_new and not has_migrated
+    if needs_migration and record.may_be_incompatible:
+        return migration
     if not progress.has_copied_static_files:
         return DeployStep(DeployStepKind.COPY_STATIC_FILES, names, release)
     if inputs.checks_release and not record.is_rollback and not progress.has_checked_release:
         return DeployStep(DeployStepKind.CHECK_RELEASE, names, release)
-    is_new = release != record.good and not record.is_rollback
-    if inputs.migrates and is_new and all(machine.migrated != record.attempt for machine in machines):
-        migrating = next((machine for machine in machines if machine.incompatible == UNFINISHED), machines[0])
-        return DeployStep(DeployStepKind.MIGRATE, (migrating.name,), release)
+    if needs_migration:
+        return migration
     if unchecked := tuple(name for name in names if name not in progress.healthy and name not in progress.problems):
         return DeployStep(DeployStepKind.CHECK_HEALTH, unchecked, release)
     done = [

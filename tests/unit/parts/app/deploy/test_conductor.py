@@ -160,16 +160,6 @@ async def test_a_machine_that_is_lost_in_a_deploy_catches_up(cluster: Cluster, l
     assert (cluster.releases, cluster.drained) == ([wanted, wanted], set())
 
 
-async def test_after_an_incompatible_migration_the_survivor_gets_the_release(cluster: Cluster) -> None:
-    def lose_machine(happened: str) -> None:
-        cluster.hosts["fra"].is_off |= happened == "migrate"
-
-    cluster.after_event = lose_machine
-    cluster.incompatible_change = "drops or renames hats"
-    outcome = await cluster.order(OrderKind.DEPLOY, "c")
-    assert (outcome.error.code, cluster.hosts["ams"].current) == (MachineLeftOut.code, "c")
-
-
 async def test_a_harmful_release_goes_back_although_the_other_machine_is_lost(cluster: Cluster) -> None:
     def lose_machine(happened: str) -> None:
         cluster.hosts["fra"].is_off |= happened == "judge ams"
