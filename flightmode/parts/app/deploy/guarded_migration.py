@@ -260,6 +260,11 @@ class GuardedMigration:
         if not self._hold.is_held and (problem := await self._hold.begin()):
             self._machines.report(Caution(problem.text))
             return REFUSAL
-        # Before the commit, because the machine may be lost with all that it knows.
-        await self._record_hold(is_held=True)
+        try:
+            # Before the commit, because the machine may be lost with all that it knows.
+            await self._record_hold(is_held=True)
+        except FlightmodeError:
+            # The guard gets no grant, so the old release still fits.
+            await self._hold.end(resumes_workers=not self.incompatible)
+            raise
         return event.number

@@ -138,3 +138,21 @@ async def test_a_failover_is_not_blamed_on_the_migration(site: Site) -> None:
     site.migration_error = "  Applying shop.0002_size...\ndjango.db.utils.OperationalError: rolled back by a failover"
     with pytest.raises(errors.MigrationFailed, match="The migration is not at fault"):
         await site.deploy("b")
+
+
+async def test_the_workers_resume_if_a_machine_can_not_record_the_grant(
+    shop: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fra = shop.hosts["fra"]
+    run = fra.run
+
+    async def fill_disk_in_hold(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
+        if fra.hold and "deploys.json" in command:
+            return RemoteCommandResult(1, "", "No space left on device")
+        return await run(command, stdin)
+
+    monkeypatch.setattr(fra, "run", fill_disk_in_hold)
+    with pytest.raises(errors.DeployUnfinished, match="No space left"):
+        await shop.deploy("b")
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, open ams, open fra"
+    assert is_at_rest(shop)

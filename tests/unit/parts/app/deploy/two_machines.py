@@ -131,6 +131,8 @@ class Host:
         elif found := re.search(r"/hold (hold|pause|end)\b", command):
             if f"entry@{self.name}" in self.site.broken:
                 return RemoteCommandResult(1, "", "the web entry does not answer")
+            if self.workers and RESUME_WORKERS in command:
+                self.workers = "installed"
             self._change_hold(found[1])
         return OK
 
