@@ -331,9 +331,13 @@ class DeployRollout:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:
             await self._hold.end()
-        else:
-            machines.seen[name] = replace(machines.seen[name], migrated=machines.record.attempt)
-        return problem
+            return problem
+        # The step has left these markers.  Reading them would wait for a lost machine.
+        attempt = machines.record.attempt
+        state = machines.seen[name]
+        incompatible = attempt if is_paused else state.incompatible
+        machines.seen[name] = replace(state, migrated=attempt, incompatible=incompatible)
+        return None
 
     async def _switch_all(self, names: Sequence[str], release: str) -> Problems:
         """The old release no longer fits the schema, so nothing may delay this: not even a hold that fails."""

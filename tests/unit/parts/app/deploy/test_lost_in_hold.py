@@ -57,3 +57,12 @@ async def test_a_migration_whose_machine_is_lost_after_its_commit_is_finished_on
     ams.is_off = False
     assert (await cluster.order(OrderKind.CATCH_UP)).error is None
     assert (cluster.releases, cluster.drained) == (["c", "c"], set())
+
+
+async def test_a_pause_lasts_until_the_survivor_has_switched(cluster: Cluster) -> None:
+    def lose_machine(happened: str) -> None:
+        cluster.hosts["fra"].is_off |= happened == "migrate"
+
+    cluster.after_event = lose_machine
+    await cluster.order(OrderKind.DEPLOY, "c", pauses=True)
+    assert "pause ams, pause fra, migrate, c ams, open ams" in cluster.story
