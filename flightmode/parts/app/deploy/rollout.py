@@ -33,6 +33,7 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems, ServingProblem
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
+from flightmode.parts.app.migration.events import ABANDONED, STOPPED
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ReadChunk
@@ -322,11 +323,11 @@ class DeployRollout:
         self.has_migrated = True
         has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
         if has_customers and not is_paused:
-            migration = GuardedMigration(machines, name, self._hold)
-            try:
-                problem = await migration.run(release)
-            finally:
-                self._incompatible = migration.incompatible
+            problem = await self._migrate_with_guard(name, release)
+            # A link outlasts a longer silence than the guard does.
+            if problem and f"{STOPPED}{ABANDONED}" in problem.text:
+                machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
+                problem = await self._migrate_with_guard(name, release)
         else:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:
@@ -338,6 +339,13 @@ class DeployRollout:
         incompatible = attempt if is_paused else state.incompatible
         machines.seen[name] = replace(state, migrated=attempt, incompatible=incompatible)
         return None
+
+    async def _migrate_with_guard(self, name: str, release: str) -> Problem | None:
+        migration = GuardedMigration(self.machines, name, self._hold)
+        try:
+            return await migration.run(release)
+        finally:
+            self._incompatible = self._incompatible or migration.incompatible
 
     async def _switch_all(self, names: Sequence[str], release: str) -> Problems:
         """The old release no longer fits the schema, so nothing may delay this: not even a hold that fails."""

@@ -7,6 +7,8 @@ from typing import Final
 
 STOPPED: Final = "flightmode has stopped the migration: "
 """Begins the guard's last lines of output.  The rest of that line is the cause, and further lines are the remedy."""
+ABANDONED: Final = "its deploy no longer answers"
+"""The cause of a stop for which the migration is not to blame."""
 REFUSAL: Final = -1
 """The content of the grant file if requests can't be held."""
 

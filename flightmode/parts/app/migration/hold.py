@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.parts.app.migration.events import REFUSAL, EventKind, GuardSettings, MigrationEvent
+from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, EventKind, GuardSettings, MigrationEvent
 
 _POLL_S: Final = 0.01
 _GRANT_WITHIN_S: Final = 90.0
@@ -90,7 +90,7 @@ class GuardHold:
             if (changed_ns := self._read_lock_time_ns()) not in (renewed_ns, None):
                 renewed_ns = changed_ns
                 renewed_s = time.monotonic()
-        return MigrationStopped("its deploy no longer answers", "Check `flightmode status`, and deploy again.")
+        return MigrationStopped(ABANDONED, "Check `flightmode status`, and deploy again.")
 
     def _read_lock_time_ns(self) -> int | None:
         """None: the deploy has given up its lock."""

@@ -1,11 +1,12 @@
 """Tests a deploy whose migration needs a hold or a pause, or is stopped by its guard."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
 from flightmode import errors
-from flightmode.parts.app.migration.events import STOPPED
+from flightmode.parts.app.migration.events import ABANDONED, STOPPED
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.parts.app.deploy.two_machines import Site
@@ -155,4 +156,27 @@ async def test_the_workers_resume_if_a_machine_can_not_record_the_grant(
     with pytest.raises(errors.DeployUnfinished, match="No space left"):
         await shop.deploy("b")
     assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, open ams, open fra"
+    assert is_at_rest(shop)
+
+
+async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
+    shop: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ams = shop.hosts["ams"]
+    run = ams.run
+    has_read_commit = asyncio.Event()
+
+    async def stop_after_commit(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
+        if "incompatible" in ams.guard_events and command.endswith(f".events {len(ams.guard_events)}"):
+            has_read_commit.set()
+        if "daemon.migration_guard" not in command or not shop.incompatible_change:
+            return await run(command, stdin)
+        await ams._run_guard()
+        shop.incompatible_change = ""
+        await has_read_commit.wait()
+        return RemoteCommandResult(1, f"{STOPPED}{ABANDONED}\nDeploy again.", "")
+
+    monkeypatch.setattr(ams, "run", stop_after_commit)
+    await shop.deploy("b")
+    assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, migrate, b ams, open ams, b fra, open fra"
     assert is_at_rest(shop)
