@@ -170,6 +170,9 @@ class FailureReport:
             lines.append("Deploy a fix. To go back anyway, run `flightmode rollback`.")
         elif self.incompatible:
             lines.append(f"A committed migration {self.incompatible}, so the old release may fail. Deploy a fix.")
+        elif self.machines.record.may_be_incompatible:
+            cause = "An interrupted migration may have committed an incompatible change"
+            lines.append(f"{cause}, so the old release may fail. Deploy a fix.")
         return lines
 
 

@@ -66,3 +66,23 @@ async def test_a_pause_lasts_until_the_survivor_has_switched(cluster: Cluster) -
     cluster.after_event = lose_machine
     await cluster.order(OrderKind.DEPLOY, "c", pauses=True)
     assert "pause ams, pause fra, migrate, c ams, open ams" in cluster.story
+
+
+async def test_the_error_of_a_repeated_migration_says_that_the_old_release_may_fail(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ams = cluster.hosts["ams"]
+    run_guard = ams._run_guard
+
+    async def commit_and_vanish() -> bool:
+        await run_guard()
+        cluster.incompatible_change = ""
+        cluster.broken = {"migrate"}
+        ams.is_off = True
+        raise HostUnreachable("ams: its runner is silent")
+
+    monkeypatch.setattr(ams, "_run_guard", commit_and_vanish)
+    cluster.incompatible_change = "drops or renames hats"
+    outcome = await cluster.order(OrderKind.DEPLOY, "c")
+    assert "may have committed an incompatible change, so the old release may fail" in outcome.error.message
+    assert (cluster.releases, cluster.hosts["fra"].hold) == (["b", "b"], "")
