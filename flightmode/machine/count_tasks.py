@@ -59,12 +59,12 @@ ReadRuns = Callable[[float, float], list[TaskRun]]
 
 def parse_run(line: str, wall_s: float) -> TaskRun | None:
     """Return the run whose end this line of a worker's log tells, if it tells one."""
-    found = _OUTCOME.search(line)
-    if found is None or found.lastindex is None or _CALL.search(line, 0, found.start()):
+    outcome = _OUTCOME.search(line)
+    if outcome is None or outcome.lastindex is None or _CALL.search(line, 0, outcome.start()):
         return None
-    has_failed = found.lastindex <= len(_FAILURES)
-    is_remote = has_failed and _REMOTE_FAULT.match(line, found.end()) is not None
-    return TaskRun(found[found.lastindex], has_failed, wall_s, is_remote)
+    has_failed = outcome.lastindex <= len(_FAILURES)
+    is_remote = has_failed and _REMOTE_FAULT.match(line, outcome.end()) is not None
+    return TaskRun(outcome[outcome.lastindex], has_failed, wall_s, is_remote)
 
 
 def read_journal(options: list[str], since_s: float, until_s: float) -> list[TaskRun]:

@@ -96,8 +96,8 @@ class MigrationMachine:
                 return "step" if self._step_lock.locked() else ""
             case ReadMigrationEvents():
                 files = self.files[step.guard]
-                await _wait_until(lambda: len(files.events) > step.seen_bytes, 3.0)
-                return files.events[step.seen_bytes :]
+                await _wait_until(lambda: len(files.events) > step.offset, 3.0)
+                return files.events[step.offset :]
             case GrantHold():
                 self.files[step.guard].grant = str(step.number)
             case StopTasks():

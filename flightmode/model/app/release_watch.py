@@ -28,7 +28,7 @@ class Symptom(StrEnum):
     FAILED_TASKS = "failed-tasks"
 
 
-class Misfit(StrEnum):
+class RollbackRisk(StrEnum):
     """Why the previous release may do harm of its own in a trial."""
 
     SCHEMA = "schema"
@@ -83,7 +83,7 @@ class ReleaseWatch:
     """Whether the last trial's verdict needs a repeat."""
     started_wall_s: float = 0.0
     """When the last order that restarts the application has ended."""
-    misfit: Misfit | None = None
+    rollback_risk: RollbackRisk | None = None
 
 
 def is_watched(watch: ReleaseWatch | None, wall_s: float) -> bool:

@@ -171,7 +171,7 @@ class GuardedMigration:
         self._name = name
         self._hold = hold
         self._guard = secrets.token_hex(8)
-        self._seen = ""
+        self._received_lines = ""
         """The complete lines of the events file so far.  They are ASCII."""
         self._holds = 0
         self._is_repeated = machines.record.may_be_incompatible
@@ -197,7 +197,7 @@ class GuardedMigration:
         finally:
             migration.cancel()
         # A migration that succeeds prints all its events.  Its last ones have not been read yet.
-        for event in self._parse(result.out[len(self._seen) :] if result.status == 0 else ""):
+        for event in self._parse(result.out[len(self._received_lines) :] if result.status == 0 else ""):
             if event.kind is not EventKind.HOLD:
                 await self._follow(event)
         await self._release_hold()
@@ -217,7 +217,7 @@ class GuardedMigration:
 
     async def _read_events(self, migration: asyncio.Task[object]) -> str | None:
         """Return the guard's new events.  None: the migration has ended, or its machine is too old for a guard."""
-        step = ReadMigrationEvents(self._guard, len(self._seen))
+        step = ReadMigrationEvents(self._guard, len(self._received_lines))
         reading = asyncio.create_task(self._machines.run_step(self._name, step))
         try:
             await asyncio.wait([migration, reading], return_when=asyncio.FIRST_COMPLETED)
@@ -230,7 +230,7 @@ class GuardedMigration:
 
     def _parse(self, text: str) -> list[MigrationEvent]:
         lines = text[: text.rfind("\n") + 1]
-        self._seen += lines
+        self._received_lines += lines
         return [event for line in lines.splitlines() if (event := parse_event(line))]
 
     async def _follow(self, event: MigrationEvent) -> None:

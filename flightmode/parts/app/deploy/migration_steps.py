@@ -47,14 +47,14 @@ class Migrate(LockedStep):
 
 @dataclass(frozen=True, slots=True)
 class ReadMigrationEvents(ConcurrentStep):
-    """Wait up to 3 s for the events file to grow beyond `seen_bytes`, and print the new part."""
+    """Wait up to 3 s for the events file to grow beyond `offset`, and print the new part."""
 
     guard: RunId
-    seen_bytes: Annotated[int, Field(ge=0)]
+    offset: Annotated[int, Field(ge=0)]
 
     def render_change(self, config: Config) -> str:
         events_file = _name_file(config.app.instance, self.guard, "events")
-        return sh(t"{module_source_argv(read_events)} {events_file} {self.seen_bytes}")
+        return sh(t"{module_source_argv(read_events)} {events_file} {self.offset}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,15 +99,15 @@ async def check_and_undrain(
     As in a deploy, customers return while the workers have yet to show that they stay up.
     """
     check = steps.CheckHealth(machines.config.app.start_s, is_steady=True, units=tuple(units))
-    hands_over = undrain and len(units) > 1
-    problem = await machines.run_checked_step(machine, replace(check, hands_over=hands_over))
+    defers_wait = undrain and len(units) > 1
+    problem = await machines.run_checked_step(machine, replace(check, defers_wait=defers_wait))
     if problem is None:
         machines.report(f"{machine}: the application is healthy")
         if undrain:
             problem = await traffic.undrain_machine(machine, is_up=True)
-    if problem is None and hands_over:
+    if problem is None and defers_wait:
         machines.report(f"{machine}: checking that the workers stay up")
-        problem = await machines.run_checked_step(machine, replace(check, takes_over=True))
+        problem = await machines.run_checked_step(machine, replace(check, resumes_wait=True))
     if problem:
         quoted = "".join(f"\n  | {line}" for line in problem.text.splitlines())
         raise ReleaseUnhealthy(

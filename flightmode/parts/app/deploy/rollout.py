@@ -9,7 +9,7 @@ from typing import Final
 from flightmode.errors import DeployUnfinished, HostUnreachable
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
-from flightmode.model.app.release_watch import Misfit
+from flightmode.model.app.release_watch import RollbackRisk
 from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import DeployTraffic, hurry_entries
 from flightmode.parts.app.deploy.failure_report import FailureReport, suggest_log_command, summarize_failure
@@ -110,16 +110,17 @@ class DeployRollout:
             await self._run_steps(inputs)
         except BaseException as failure:
             # A migration that has its hold runs on, and may commit.
-            may_misfit = machines.record.may_be_incompatible or not self._fits_old_release()
-            if may_misfit and isinstance(failure, HostUnreachable):
+            may_be_incompatible = machines.record.may_be_incompatible or not self._fits_old_release()
+            if may_be_incompatible and isinstance(failure, HostUnreachable):
                 # The next attempt takes the hold over.  Without one, it expires.
                 await self._hold.stop_renewing()
             else:
-                await self._hold.end(resumes_workers=not (may_misfit or self._hold.is_held or self.progress.switched))
+                is_unchanged = not (may_be_incompatible or self._hold.is_held or self.progress.switched)
+                await self._hold.end(resumes_workers=is_unchanged)
             raise
         await self._hold.end()
         if not self._fits_old_release():
-            machines.misfit = Misfit.SCHEMA
+            machines.rollback_risk = RollbackRisk.SCHEMA
         await self._end(release)
 
     def _fits_old_release(self) -> bool:
@@ -404,8 +405,8 @@ class DeployRollout:
         machines.report(f"{name}: {'going back to' if self.progress.failure else 'starting'} {release}")
         is_first_start = self.progress.failure is None and is_unstarted(machines.record, machines.present)
         # After a failure there is no CHECK_WORKERS, so the switch itself must wait for the workers.
-        hands_over = self.progress.failure is None and machines.seen[name].has_workers
-        result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start, hands_over=hands_over))
+        defers_wait = self.progress.failure is None and machines.seen[name].has_workers
+        result = await machines.run_step(name, Switch(release, keeps_paused, is_first_start, defers_wait=defers_wait))
         problem = machines.read_check_result(name, result) or self._check_assets(result.out)
         if problem is None:
             machines.report(f"{name}: {release} is healthy")
@@ -430,5 +431,5 @@ class DeployRollout:
     async def _check_workers(self, name: str) -> Problem | None:
         machines = self.machines
         machines.report(f"{name}: checking that the workers stay up")
-        check = CheckHealth(machines.config.app.start_s, is_steady=True, takes_over=True)
+        check = CheckHealth(machines.config.app.start_s, is_steady=True, resumes_wait=True)
         return await machines.run_checked_step(name, check)

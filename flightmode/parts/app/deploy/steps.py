@@ -31,7 +31,7 @@ class Switch(LockedStep):
     """Whether an image's start script may migrate.  Then its web server starts alone."""
     ends_hold: bool = False
     """Whether requests are held.  Then the web server starts first, and the hold ends as soon as it answers."""
-    hands_over: bool = False
+    defers_wait: bool = False
     """Whether a later `CheckHealth` checks that the workers stay up, so that this step need not wait."""
 
     def render_change(self, config: Config) -> str:
@@ -41,7 +41,7 @@ class Switch(LockedStep):
             keeps_paused=self.keeps_paused,
             is_first_start=self.is_first_start,
             ends_hold=self.ends_hold,
-            hands_over=self.hands_over,
+            defers_wait=self.defers_wait,
         )
 
 
@@ -72,7 +72,7 @@ def switch_release(
     keeps_paused: bool = False,
     is_first_start: bool = False,
     ends_hold: bool = False,
-    hands_over: bool = False,
+    defers_wait: bool = False,
 ) -> str:
     """Make the release the current one, restart the units, and check them."""
     at = config.app.instance
@@ -102,7 +102,7 @@ def switch_release(
             is_steady=True,
             since="$since",
             checks_assets=True,
-            hands_over=hands_over,
+            defers_wait=defers_wait,
         ),
         mark_as_passed=write_atomically(at, at.passed_marker, release),
     )

@@ -30,7 +30,7 @@ from flightmode.errors import (
 )
 from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.model.app.deploy_record import DeployRecord
-from flightmode.model.app.release_watch import Misfit
+from flightmode.model.app.release_watch import RollbackRisk
 from flightmode.model.app.releases import PATH, ReleasesOverview
 from flightmode.operations.clients.api import ClusterClient
 from flightmode.operations.clients.submit_and_await_request import operator_client
@@ -100,7 +100,7 @@ class DeployMachines:
         """These machines are locked if they answer, but not changed."""
         self.lost = set[str]()
         """The machines whose last step got no answer.  No cleanup waits for them again."""
-        self.misfit: Misfit | None = None
+        self.rollback_risk: RollbackRisk | None = None
         """Why an automatic rollback to the previous release would be unsafe, if this deploy has found a reason."""
         self.token = secrets.token_hex(8)
         """Identifies this deploy as the lock's owner."""

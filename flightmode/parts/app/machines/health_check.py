@@ -79,9 +79,9 @@ class AppHealthCheck:
     static_prefixes: list[str] = field(default_factory=list)
     takes_any_answer: bool = False
     """Whether the web server must only have started.  Its page may report the workers, which wait for that."""
-    hands_over_to: str = ""
-    """A file through which a later check takes over the rest of `steady_s`, unless a unit has crashed already."""
-    takes_over_from: str = ""
+    defers_wait_to: str = ""
+    """A file through which a later check waits for the rest of `steady_s`, unless a unit has crashed already."""
+    resumes_wait_from: str = ""
     """Such a file.  The time since then counts if the same processes still run."""
 
 
@@ -147,7 +147,7 @@ def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
     lease_awaited_s = began_s
     first_states = {unit: _read_unit_state(unit) for unit in check.units}
     states = first_states
-    steady_since_s, previous_runs = _read_handover(check) or (began_s, _identify_runs(states))
+    steady_since_s, previous_runs = _read_deferred_wait(check) or (began_s, _identify_runs(states))
     while True:
         problem, failed_unit = _find_unstarted_command(check.units)
         counted_from_s = began_s
@@ -173,10 +173,10 @@ def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
             if state["ActiveState"] == "inactive":
                 return f"{unit} has stopped", unit
         now_s = time.monotonic()
-        may_hand_over = bool(check.hands_over_to) and not any(crashes.values())
-        if not problem and (may_hand_over or now_s - steady_since_s >= check.steady_s):
-            if check.hands_over_to:
-                Path(check.hands_over_to).write_text(json.dumps([steady_since_s, previous_runs]))
+        may_defer_wait = bool(check.defers_wait_to) and not any(crashes.values())
+        if not problem and (may_defer_wait or now_s - steady_since_s >= check.steady_s):
+            if check.defers_wait_to:
+                Path(check.defers_wait_to).write_text(json.dumps([steady_since_s, previous_runs]))
             return "", ""
         if problem and now_s - counted_from_s >= within_s:
             return f"{TIMED_OUT}{within_s:g} s, {problem}", failed_unit
@@ -184,11 +184,11 @@ def wait_until_healthy(check: AppHealthCheck) -> tuple[str, str]:
         states = {unit: _read_unit_state(unit) for unit in check.units}
 
 
-def _read_handover(check: AppHealthCheck) -> tuple[float, dict[str, str]] | None:
+def _read_deferred_wait(check: AppHealthCheck) -> tuple[float, dict[str, str]] | None:
     """Return since when an earlier check has seen which runs.  A boot deletes the file, so the clock is the same."""
-    if not check.takes_over_from or not os.path.exists(check.takes_over_from):
+    if not check.resumes_wait_from or not os.path.exists(check.resumes_wait_from):
         return None
-    steady_since_s, runs = json.loads(Path(check.takes_over_from).read_text())
+    steady_since_s, runs = json.loads(Path(check.resumes_wait_from).read_text())
     return steady_since_s, runs
 
 

@@ -236,8 +236,8 @@ class CheckHealth(LockedStep):
     is_steady: bool
     units: tuple[AppUnit, ...] | None = None
     checks_assets: bool = False
-    takes_over: bool = False
-    hands_over: bool = False
+    resumes_wait: bool = False
+    defers_wait: bool = False
 
     def render_change(self, config: Config) -> str:
         return unit_scripts.check_health(
@@ -246,8 +246,8 @@ class CheckHealth(LockedStep):
             is_steady=self.is_steady,
             units=self.units,
             checks_assets=self.checks_assets,
-            takes_over=self.takes_over,
-            hands_over=self.hands_over,
+            resumes_wait=self.resumes_wait,
+            defers_wait=self.defers_wait,
         )
 
 

@@ -48,16 +48,16 @@ def check_health(
     since: str = "$(($(date +%s) - 60))",
     checks_assets: bool = False,
     takes_any_answer: bool = False,
-    hands_over: bool = False,
-    takes_over: bool = False,
+    defers_wait: bool = False,
+    resumes_wait: bool = False,
 ) -> str:
     """Run `health_check.py`, which exits with `UNHEALTHY` unless the application is healthy within `within_s`.
 
     With `is_steady`, the units of an application with workers must also stay up for `_STEADY_S`.  `units` replaces
     those of [app].  `since` is a shell word for the Unix time from which a failed unit's log is printed.
-    A check that `hands_over` returns as soon as all is healthy.  One that `takes_over` waits for the remaining time.
+    A check that `defers_wait` returns as soon as all is healthy.  One that `resumes_wait` waits for the rest.
     """
-    handover_file = f"{config.app.instance.deploy_dir}/steady"
+    wait_file = f"{config.app.instance.deploy_dir}/steady"
     site = site_of(config)
     units = list_app_units(config) if units is None else units
     has_workers = len(units) > 1
@@ -74,7 +74,7 @@ def check_health(
         static_tree=f"{config.app.instance.root}/{STATIC}/{SERVED}",
         static_prefixes=list(config.app.static),
         takes_any_answer=takes_any_answer,
-        hands_over_to=handover_file if hands_over else "",
-        takes_over_from=handover_file if takes_over else "",
+        defers_wait_to=wait_file if defers_wait else "",
+        resumes_wait_from=wait_file if resumes_wait else "",
     )
     return sh(t"{[*module_source_argv(health_check), json.dumps(asdict(check))]} {since:raw}")

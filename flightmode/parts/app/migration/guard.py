@@ -173,9 +173,9 @@ class MigrationGuard:
         while True:
             await asyncio.sleep(POLL_S / 2)
             for watched in self._sessions.values():
-                self._judge(watched, time.monotonic())
+                self._apply_lock_rules(watched, time.monotonic())
 
-    def _judge(self, watched: _Watched, now_s: float) -> None:
+    def _apply_lock_rules(self, watched: _Watched, now_s: float) -> None:
         session = watched.session
         waits = self._watch.waits
         if not session.is_active or not locks.blocks_customers(waits, session.name, self._name):

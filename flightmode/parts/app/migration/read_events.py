@@ -16,14 +16,14 @@ _MOST_BYTES = 65536
 def main() -> None:
     """The arguments are the file, and the number of its bytes that the deploy has."""
     events = Path(sys.argv[1])
-    seen_bytes = int(sys.argv[2])
+    offset = int(sys.argv[2])
     deadline_s = time.monotonic() + _WITHIN_S
-    while not events.exists() or events.stat().st_size <= seen_bytes:
+    while not events.exists() or events.stat().st_size <= offset:
         if time.monotonic() >= deadline_s:
             return
         time.sleep(_POLL_S)
     with events.open("rb") as file:
-        file.seek(seen_bytes)
+        file.seek(offset)
         sys.stdout.buffer.write(file.read(_MOST_BYTES))
 
 

@@ -187,7 +187,7 @@ class ConductedMachines(DeployMachines):
         has_ended = not self.record.target
         if request.kind is OrderKind.DEPLOY and has_ended and self.record.good == request.release:
             settings = {key: value for key, value in request.settings.items() if key in _KEPT_SETTINGS}
-            watch = stored.watch if self.watch is None else replace(self.watch, misfit=self.misfit)
+            watch = stored.watch if self.watch is None else replace(self.watch, rollback_risk=self.rollback_risk)
             stored = replace(stored, settings=settings, provisioned=self._provisioned, watch=watch)
         if stored.watch and stored.watch.release != self.record.good and request.kind is not OrderKind.TRIAL:
             return replace(stored, watch=None)

@@ -15,7 +15,7 @@ Without [entry], they do nothing.
      all machines back, because only the newest release's workers run while the machines differ.
      Slow pages and failing tasks often have causes that pass.  So the release returns even after a trial that has
      helped, and goes only if the symptom comes back and a second trial ends it again.
-     They get a trial only in the first two minutes, and only if the deploy has found no `Misfit`.
+     They get a trial only in the first two minutes, and only if the deploy has found no `RollbackRisk`.
      Apart from that repeat, a release gets one trial for each symptom, and none after that for errors.
   3. For half an hour after an automatic rollback, the previous release is watched in turn.  If it fails, that is
      only an alarm: the cluster never switches again.

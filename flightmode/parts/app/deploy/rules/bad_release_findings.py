@@ -8,7 +8,7 @@ from flightmode.health.customer_impact import has_no_primary
 from flightmode.health.facts import HealthFacts
 from flightmode.health.finding import Finding, Level
 from flightmode.health.release_finding_codes import GoingBackFailed, PreviousReleaseFails, ReleaseHurts, ReleaseWentBack
-from flightmode.model.app.release_watch import WATCH_S, Misfit, is_watched
+from flightmode.model.app.release_watch import WATCH_S, RollbackRisk, is_watched
 from flightmode.model.app.releases import OrderKind, OrderOutcome, ReleasesRecord
 from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.printable import escape_unprintable
@@ -18,10 +18,10 @@ from flightmode.parts.app.workers.rules.findings import list_app_machines
 
 _ALARM_S: Final = 3600.0
 """How long a trial that did not help stays among the findings.  One that did stays for a day."""
-_MISFITS: Final = {
-    Misfit.SCHEMA: "may not fit the migrated schema",
-    Misfit.NEW_TASKS: "would discard queued tasks that are new or have new parameters",
-    Misfit.UNKNOWN_TASKS: "may discard queued tasks, if any are new",
+_ROLLBACK_RISKS: Final = {
+    RollbackRisk.SCHEMA: "may not fit the migrated schema",
+    RollbackRisk.NEW_TASKS: "would discard queued tasks that are new or have new parameters",
+    RollbackRisk.UNKNOWN_TASKS: "may discard queued tasks, if any are new",
 }
 
 
@@ -52,9 +52,9 @@ def check_release_harm(facts: HealthFacts) -> Iterator[Finding]:
     if failures is None and watch.suspicion and have_failures_returned(watch.suspicion, reports):
         failures = watch.suspicion
     suspicions = (failures, find_lasting_slowness(watch, entry.seen, facts.wall_s))
-    harms = (describe_lasting_harm(watch, entry.seen), *(each.reason for each in suspicions if each))
+    harms = (describe_lasting_harm(watch, entry.seen), *(suspicion.reason for suspicion in suspicions if suspicion))
     if any(harms):
-        caveat = f". Note that {watch.previous} {_MISFITS[watch.misfit]}" if watch.misfit else ""
+        caveat = f". Note that {watch.previous} {_ROLLBACK_RISKS[watch.rollback_risk]}" if watch.rollback_risk else ""
         yield ReleaseHurts.build_finding("; ".join(filter(None, harms)) + caveat)
 
 

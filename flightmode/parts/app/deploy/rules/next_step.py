@@ -388,7 +388,8 @@ def _next_backward_step(
         return _next_undrain_step(_list_serving(progress), record, progress)
     # The release may serve where an earlier run has started it.
     checked = progress.healthy.union(progress.problems)
-    unchecked = tuple(each.name for each in machines if each.current == record.target and each.name not in checked)
+    started = (machine.name for machine in machines if machine.current == record.target)
+    unchecked = tuple(name for name in started if name not in checked)
     if unchecked and is_schema_incompatible(record, machines):
         return DeployStep(DeployStepKind.CHECK_HEALTH, unchecked, record.target)
     waiting = _rollback_targets(record, machines)

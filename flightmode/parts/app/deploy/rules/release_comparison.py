@@ -224,15 +224,16 @@ def find_trial_reason(
 # ------------------------------------------------------------------------- just after a switch
 
 
-def weigh_improvement(suspicion: Suspicion, seen: str) -> TrialVerdict:
+def weigh_improvement(suspicion: Suspicion, figures: str) -> TrialVerdict:
     """Return the verdict if slow pages or failing tasks have ended with the previous release.
 
     A busy database or a third party may just have recovered.  Another machine that stays slow is no proof either,
     because it may have a busy neighbour.  So the release returns, and must show its fault again.
     """
     if suspicion.is_repeated:
-        return TrialVerdict(True, seen)
-    return TrialVerdict(False, f"{seen}. That may be chance, so the new release gets a second try", needs_repeat=True)
+        return TrialVerdict(True, figures)
+    text = f"{figures}. That may be chance, so the new release gets a second try"
+    return TrialVerdict(False, text, needs_repeat=True)
 
 
 class SwitchObservation:
@@ -361,16 +362,18 @@ class SwitchObservation:
         slow_here = {page for page in suspicion.pages if own.get(page, NOTHING).error_share >= 0.5}
         pages = [page for page in watch.baseline if page.page in slow_here]
         before = _tally_slow(self._before, _list_machines(self._before), replace(watch, baseline=tuple(pages)))
-        seen = ""
-        for warm_up_s in (each for each in _WARM_UPS_S if elapsed_s - each >= _SHORTEST_SAMPLE_S):
+        figures = ""
+        for warm_up_s in (length_s for length_s in _WARM_UPS_S if elapsed_s - length_s >= _SHORTEST_SAMPLE_S):
             on_changed = self._tally_slow_since(warm_up_s, self._changed, pages)
             on_others = self._tally_slow_since(warm_up_s, self._others, pages)
-            seen = self._describe_speed(on_changed, on_others, before)
+            figures = self._describe_speed(on_changed, on_others, before)
             if find_healed_pages(on_others, before) and not list_suspect_pages(on_others, {}):
-                return TrialVerdict(False, f"the pages are fast again with the new release too: {seen}")
+                return TrialVerdict(False, f"the pages are fast again with the new release too: {figures}")
             if find_healed_pages(on_changed, before):
-                return weigh_improvement(suspicion, seen)
-        return None if elapsed_s < _LONGEST_SPEED_TRIAL_S else TrialVerdict(False, f"it is not clearly faster: {seen}")
+                return weigh_improvement(suspicion, figures)
+        if elapsed_s < _LONGEST_SPEED_TRIAL_S:
+            return None
+        return TrialVerdict(False, f"it is not clearly faster: {figures}")
 
     def _tally_slow_since(self, warm_up_s: float, machines: Sequence[str], pages: Sequence[PageBaseline]) -> Tally:
         tallies = [self._timed[warm_up_s, name] for name in machines]

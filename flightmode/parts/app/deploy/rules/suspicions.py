@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.health.reported_facts import DependencyState
-from flightmode.model.app.release_watch import Misfit, ReleaseWatch, Suspicion, Symptom, is_watched
+from flightmode.model.app.release_watch import ReleaseWatch, RollbackRisk, Suspicion, Symptom, is_watched
 from flightmode.model.app.task_counts import TaskReport
 from flightmode.model.monitoring.status import Status
 from flightmode.model.web.entry_overview import EntryOverview
@@ -43,23 +43,25 @@ def find_suspicion(
     if since_start_s >= _APPEARS_WITHIN_S:
         return None
     reports = [report for report in read_task_reports(status, watch.release).values() if report is not None]
-    slowness = find_lasting_slowness(watch, overview, wall_s) if _may_try_for_speed(watch.misfit, status) else None
+    may_try_for_speed = _may_try_for_speed(watch.rollback_risk, status)
+    slowness = find_lasting_slowness(watch, overview, wall_s) if may_try_for_speed else None
     if watch.suspicion and watch.awaits_repeat and since_start_s < _RETURNS_WITHIN_S:
         # Another symptom's trial must wait, because it would restart the application.
         return _find_repeat(watch.suspicion, slowness, reports)
-    failures = None if watch.misfit else find_failing_tasks(reports, watch.release, for_trial=True)
-    return next((each for each in (failures, slowness) if each and each.symptom not in watch.tried_symptoms), None)
+    failures = None if watch.rollback_risk else find_failing_tasks(reports, watch.release, for_trial=True)
+    suspicions = filter(None, (failures, slowness))
+    return next((suspicion for suspicion in suspicions if suspicion.symptom not in watch.tried_symptoms), None)
 
 
-def _may_try_for_speed(misfit: Misfit | None, status: Status) -> bool:
+def _may_try_for_speed(rollback_risk: RollbackRisk | None, status: Status) -> bool:
     """While another machine keeps the new release, a trial runs no old workers.
 
     That is not enough if tasks are known to be new.  Their load may be what slows the pages.  The trial's machine
     takes no tasks, so it would seem cured, and the rollback would discard them.
     """
-    if misfit is Misfit.UNKNOWN_TASKS:
+    if rollback_risk is RollbackRisk.UNKNOWN_TASKS:
         return sum(machine.known and bool(machine.release) for machine in status.app or ()) > 1
-    return misfit is None
+    return rollback_risk is None
 
 
 def _find_repeat(earlier: Suspicion, slowness: Suspicion | None, reports: Sequence[TaskReport]) -> Suspicion | None:

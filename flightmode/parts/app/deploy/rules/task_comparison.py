@@ -123,17 +123,17 @@ def judge_tasks(
     known = [report for report in reports.values() if report is not None]
     runs = _add_up(_list_counts(known, suspicion.tasks))
     rate = f"{format_count(suspicion.failures_per_minute, 'time')} a minute"
-    seen = f"with the previous release, {_describe_names(suspicion.tasks)} {_describe_runs(runs)} in {elapsed_s:.0f} s"
-    seen += f", against {rate} with the new one"
+    figures = f"with the previous release, {_describe_names(suspicion.tasks)} {_describe_runs(runs)}"
+    figures += f" in {elapsed_s:.0f} s, against {rate} with the new one"
     expected = suspicion.failures_per_minute * min(60.0, elapsed_s - _REPORT_DELAY_S) / 60
     has_succeeded = runs.succeeded >= _FEW_RUNS
     is_patient = has_succeeded or not suspicion.is_repeated or elapsed_s >= _BLIND_TRIAL_S
     is_enough = elapsed_s > _REPORT_DELAY_S and (has_succeeded or expected >= _ENOUGH_SPARED)
     if len(known) == len(reports) and is_enough and is_patient and runs.failed <= max(runs.succeeded, expected) / 5:
-        return weigh_improvement(suspicion, seen)
+        return weigh_improvement(suspicion, figures)
     # A replaced worker's last tasks fail just after the switch, in one or two slices.
     # The counted failures may come from the whole time, so they are compared with the most that it could bring.
     most_expected = suspicion.failures_per_minute * min(60.0, elapsed_s) / 60
     if runs.failed > max(runs.succeeded, most_expected / 2) and runs.failed_slices.bit_count() >= _LASTING_SLICES:
-        return TrialVerdict(False, f"the previous release fails too: {seen}")
-    return None if elapsed_s < _LONGEST_TRIAL_S else TrialVerdict(False, f"it did not clearly help: {seen}")
+        return TrialVerdict(False, f"the previous release fails too: {figures}")
+    return None if elapsed_s < _LONGEST_TRIAL_S else TrialVerdict(False, f"it did not clearly help: {figures}")

@@ -40,11 +40,11 @@ def _edit_binding(binding: Binding, value: str | None) -> str:
 def _find_comment(binding: Binding) -> str:
     """Return the comment after the value.  Only the parser can tell it from a `#` in the value."""
     text = binding.original.string.removesuffix("\n")
-    for found in re.finditer(r"(?<![ \t])[ \t]*#", text):
-        shortened = next(parse_stream(io.StringIO(text[: found.start()])), None)
+    for marker in re.finditer(r"(?<![ \t])[ \t]*#", text):
+        shortened = next(parse_stream(io.StringIO(text[: marker.start()])), None)
         if shortened is not None and (shortened.key, shortened.value) == (binding.key, binding.value):
             # Only a quoted value needs no space before its comment.
-            return f"{' ' if found[0] == '#' else ''}{text[found.start() :]}"
+            return f"{' ' if marker[0] == '#' else ''}{text[marker.start() :]}"
     return ""
 
 

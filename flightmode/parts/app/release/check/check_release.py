@@ -36,7 +36,7 @@ from flightmode.parts.app.release.check.rules.finding import (
     list_definite_faults,
 )
 from flightmode.parts.app.release.check.rules.release_findings import (
-    find_task_misfit,
+    find_task_risk,
     judge_failed_entrypoint,
     judge_page_assets,
     judge_release,
@@ -223,7 +223,7 @@ def parse_facts(machine: str, output: str) -> ReleaseFacts:
 async def _compare_tasks(
     machines: DeployMachines, release: str, request: ReleaseProbeRequest, answers: Sequence[ReleaseFacts]
 ) -> list[ReleaseFinding]:
-    """If a new release has Celery, ask the running one about its tasks.  This also sets `machines.misfit`."""
+    """If a new release has Celery, ask the running one about its tasks.  This also sets `machines.rollback_risk`."""
     running = find_running_release(machines.record, machines.present)
     holders = [machine.name for machine in machines.present if running in machine.built]
     if running == release:
@@ -233,7 +233,7 @@ async def _compare_tasks(
         request = replace(request, archive=f"{machines.instance.archives_dir}/{running}", is_alone=False)
         result = await machines.run_step(holders[0], ProbeRelease(running, request))
         running_facts = parse_facts(holders[0], result.out)
-    machines.misfit = find_task_misfit(answers, running_facts, list(machines.config.app.workers.values()))
+    machines.rollback_risk = find_task_risk(answers, running_facts, list(machines.config.app.workers.values()))
     return list(judge_removed_tasks(answers, running_facts))
 
 

@@ -94,7 +94,7 @@ async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
         await site.deploy("b")
     monkeypatch.setattr(site, "happened", happened)
     if crashes_at_once:
-        monkeypatch.setattr(rollout, "Switch", lambda *fields, hands_over: Switch(*fields))
+        monkeypatch.setattr(rollout, "Switch", lambda *fields, defers_wait: Switch(*fields))
     with pytest.raises(errors.ReleaseUnhealthy, match="keeps exiting"):
         await site.deploy("b")
     assert (site.releases, site.history, site.drained) == (["b", "b"], ["a", "b"], set())

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnreachable, MachineLeftOut
-from flightmode.model.app.release_watch import Misfit
+from flightmode.model.app.release_watch import RollbackRisk
 from flightmode.model.app.releases import OrderKind
 from tests.unit.parts.app.deploy.conducted_cluster import Cluster
 
@@ -33,7 +33,11 @@ async def test_after_an_incompatible_migration_the_survivor_switches_within_the_
     outcome = await cluster.order(OrderKind.DEPLOY, "c")
     assert f"hold ams, hold fra, {story}" in cluster.story
     record = await cluster.read()
-    assert (outcome.error.code, record.deploys.good, record.watch.misfit) == (MachineLeftOut.code, "c", Misfit.SCHEMA)
+    assert (outcome.error.code, record.deploys.good, record.watch.rollback_risk) == (
+        MachineLeftOut.code,
+        "c",
+        RollbackRisk.SCHEMA,
+    )
 
 
 async def test_a_migration_whose_machine_is_lost_after_its_commit_is_finished_on_another(
@@ -53,7 +57,11 @@ async def test_a_migration_whose_machine_is_lost_after_its_commit_is_finished_on
     outcome = await cluster.order(OrderKind.DEPLOY, "c")
     assert "hold ams, hold fra, migrate, c fra, open fra" in cluster.story
     record = await cluster.read()
-    assert (outcome.error.code, record.deploys.good, record.watch.misfit) == (MachineLeftOut.code, "c", Misfit.SCHEMA)
+    assert (outcome.error.code, record.deploys.good, record.watch.rollback_risk) == (
+        MachineLeftOut.code,
+        "c",
+        RollbackRisk.SCHEMA,
+    )
     ams.is_off = False
     assert (await cluster.order(OrderKind.CATCH_UP)).error is None
     assert (cluster.releases, cluster.drained) == (["c", "c"], set())

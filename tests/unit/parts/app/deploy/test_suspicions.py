@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from flightmode.model.app.app_report import AppReport
-from flightmode.model.app.release_watch import Misfit, PageBaseline, ReleaseWatch, Suspicion, Symptom
+from flightmode.model.app.release_watch import PageBaseline, ReleaseWatch, RollbackRisk, Suspicion, Symptom
 from flightmode.model.app.releases import OrderKind, ReleasesRecord
 from flightmode.model.app.task_counts import TaskCounts, TaskReport
 from flightmode.model.monitoring.status import StatusAppMachine
@@ -15,7 +15,7 @@ from flightmode.model.web.page_answers import SlowAnswers
 from flightmode.parts.app.deploy.rules import bad_release_findings
 from flightmode.parts.app.deploy.rules.suspicions import find_suspicion
 from flightmode.parts.app.release.check.probe.facts import ReleaseFacts
-from flightmode.parts.app.release.check.rules.release_findings import find_task_misfit
+from flightmode.parts.app.release.check.rules.release_findings import find_task_risk
 from tests.unit.parts.app.deploy import conducted_cluster
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
 from tests.unit.parts.app.deploy.watched_site import FAILING, PAGE, STATUS, WORKING, build_overview, build_status
@@ -38,19 +38,19 @@ def list_tried_symptoms(watch: ReleaseWatch, machines: int = 2) -> set[Symptom]:
 
 
 @pytest.mark.parametrize(
-    ("misfit", "machines", "tried"),
+    ("rollback_risk", "machines", "tried"),
     [
         (None, 1, set(Symptom)),
-        (Misfit.SCHEMA, 2, {Symptom.ERRORS}),
-        (Misfit.NEW_TASKS, 2, {Symptom.ERRORS}),
-        (Misfit.UNKNOWN_TASKS, 2, {Symptom.ERRORS, Symptom.SLOW_PAGES}),
-        (Misfit.UNKNOWN_TASKS, 1, {Symptom.ERRORS}),
+        (RollbackRisk.SCHEMA, 2, {Symptom.ERRORS}),
+        (RollbackRisk.NEW_TASKS, 2, {Symptom.ERRORS}),
+        (RollbackRisk.UNKNOWN_TASKS, 2, {Symptom.ERRORS, Symptom.SLOW_PAGES}),
+        (RollbackRisk.UNKNOWN_TASKS, 1, {Symptom.ERRORS}),
     ],
 )
 def test_no_trial_for_speed_or_tasks_runs_code_that_may_not_fit(
-    misfit: Misfit | None, machines: int, tried: set[Symptom]
+    rollback_risk: RollbackRisk | None, machines: int, tried: set[Symptom]
 ) -> None:
-    assert list_tried_symptoms(replace(WATCH, misfit=misfit), machines) == tried
+    assert list_tried_symptoms(replace(WATCH, rollback_risk=rollback_risk), machines) == tried
 
 
 @pytest.mark.parametrize("started_wall_s", [WALL_S - 120, 0.0], ids=["late", "stored by an older node"])
@@ -58,9 +58,9 @@ def test_slow_pages_and_failing_tasks_get_a_trial_only_soon_after_the_start(star
     assert list_tried_symptoms(replace(WATCH, started_wall_s=started_wall_s)) == {Symptom.ERRORS}
 
 
-@pytest.mark.parametrize("misfit", Misfit)
-def test_the_alarm_is_raised_without_a_trial_and_says_what_a_rollback_risks(misfit: Misfit) -> None:
-    findings = build_status(ReleasesRecord(watch=replace(WATCH, misfit=misfit)), SLOW).findings
+@pytest.mark.parametrize("rollback_risk", RollbackRisk)
+def test_the_alarm_is_raised_without_a_trial_and_says_what_a_rollback_risks(rollback_risk: RollbackRisk) -> None:
+    findings = build_status(ReleasesRecord(watch=replace(WATCH, rollback_risk=rollback_risk)), SLOW).findings
     (finding,) = (finding for finding in findings if finding.code == "FM875")
     assert "took over 0.4 s" in finding.what
     assert "Note that r1 " in finding.what
@@ -75,31 +75,31 @@ def test_tasks_that_fail_again_long_after_their_trial_raise_the_alarm(monkeypatc
 
 
 @pytest.mark.parametrize(
-    ("new", "running", "workers", "misfit"),
+    ("new", "running", "workers", "rollback_risk"),
     [
         ([1], [1, 2], ["celery worker"], None),
-        ([1, 2], [1], ["celery worker"], Misfit.NEW_TASKS),
-        ([1], None, ["celery worker"], Misfit.UNKNOWN_TASKS),
+        ([1, 2], [1], ["celery worker"], RollbackRisk.NEW_TASKS),
+        ([1], None, ["celery worker"], RollbackRisk.UNKNOWN_TASKS),
         (None, None, ["rq worker", "python manage.py rqworker"], None),
-        (None, None, ["rq worker", "sh worker.sh"], Misfit.UNKNOWN_TASKS),
+        (None, None, ["rq worker", "sh worker.sh"], RollbackRisk.UNKNOWN_TASKS),
     ],
 )
 def test_only_a_listing_or_rq_shows_that_old_workers_discard_nothing(
-    new: list[int] | None, running: list[int] | None, workers: list[str], misfit: Misfit | None
+    new: list[int] | None, running: list[int] | None, workers: list[str], rollback_risk: RollbackRisk | None
 ) -> None:
     answers = [ReleaseFacts(task_signatures=new)]
-    assert find_task_misfit(answers, ReleaseFacts(task_signatures=running), workers) == misfit
+    assert find_task_risk(answers, ReleaseFacts(task_signatures=running), workers) == rollback_risk
 
 
-async def test_each_deploy_stores_its_own_misfit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_each_deploy_stores_its_own_rollback_risk(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(conducted_cluster, "WITH_ENTRY", f'{WITH_ENTRY}workers = {{ mail = "celery worker" }}')
     cluster = conducted_cluster.Cluster(monkeypatch, tmp_path)
     cluster.facts = {"tasks": ["fax", "mail"], "task_signatures": [1, 2]}
     cluster.facts_of = {"a": {"tasks": ["mail"], "task_signatures": [1]}}
     await cluster.deploy("a")
-    misfits = []
+    risks = []
     for release, change in (("b", ""), ("c", "drops a column"), ("d", "")):
         cluster.incompatible_change = change
         assert (await cluster.order(OrderKind.DEPLOY, release)).error is None
-        misfits.append((await cluster.read()).watch.misfit)
-    assert misfits == [Misfit.NEW_TASKS, Misfit.SCHEMA, None]
+        risks.append((await cluster.read()).watch.rollback_risk)
+    assert risks == [RollbackRisk.NEW_TASKS, RollbackRisk.SCHEMA, None]

@@ -185,7 +185,7 @@ class Host:
             site.happened(f"{text or 'stop'} {self.name}")
             if self.is_up and "/hold end" in command:
                 self._change_hold("end")
-        awaits_workers = '"steady_s": 5.0' in command and '"hands_over_to": ""' in command
+        awaits_workers = '"steady_s": 5.0' in command and '"defers_wait_to": ""' in command
         is_up = self.is_up and not (awaits_workers and self.current == site.crashing_workers)
         if is_up and '"checks_assets": true' in command:
             sentences = site.unserved.get(self.current, ())

@@ -109,10 +109,10 @@ def test_a_later_check_waits_only_for_the_rest_of_the_steady_time(
     monkeypatch.setattr(health_check, "_find_health_problem", lambda *_: ("starts" * (clock.now_s < 1), ""))
     check = AppHealthCheck(8000, "shop", "/", None, ["mail"], within_s=60, steady_s=5)
     file = str(tmp_path / "steady")
-    assert wait_until_healthy(replace(check, hands_over_to=file)) == ("", "")
+    assert wait_until_healthy(replace(check, defers_wait_to=file)) == ("", "")
     assert clock.now_s == switch_ends_s
     clock.now_s += 2
-    problem, _ = wait_until_healthy(replace(check, takes_over_from=file))
+    problem, _ = wait_until_healthy(replace(check, resumes_wait_from=file))
     assert (None if problem else clock.now_s) == watch_ends_s
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Final
 
-from flightmode.model.app.release_watch import Misfit
+from flightmode.model.app.release_watch import RollbackRisk
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.parts.app.release.check.probe.facts import DatabaseFact, FolderFact, KeyFact, QueueFact, ReleaseFacts
 from flightmode.parts.app.release.check.probe.variable_names import find_address_part
@@ -143,15 +143,15 @@ def judge_removed_tasks(new: Sequence[ReleaseFacts], running: ReleaseFacts) -> I
     )
 
 
-def find_task_misfit(new: Sequence[ReleaseFacts], running: ReleaseFacts, workers: Sequence[str]) -> Misfit | None:
+def find_task_risk(new: Sequence[ReleaseFacts], running: ReleaseFacts, workers: Sequence[str]) -> RollbackRisk | None:
     """Return why the running release's workers might discard tasks that the new release has queued.
 
     RQ's tasks can't be listed.  But it discards none: it keeps a job that it can't run among the failed ones.
     """
     listings = [facts.task_signatures for facts in new if facts.task_signatures is not None]
     if listings and running.task_signatures is not None:
-        return Misfit.NEW_TASKS if set().union(*listings).difference(running.task_signatures) else None
-    return None if all(re.search(r"\brq", worker) for worker in workers) else Misfit.UNKNOWN_TASKS
+        return RollbackRisk.NEW_TASKS if set().union(*listings).difference(running.task_signatures) else None
+    return None if all(re.search(r"\brq", worker) for worker in workers) else RollbackRisk.UNKNOWN_TASKS
 
 
 def judge_page_assets(page: str, unserved: Sequence[str]) -> ReleaseFinding:
