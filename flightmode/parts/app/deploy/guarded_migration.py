@@ -25,7 +25,7 @@ from flightmode.parts.app.deploy.migration_steps import (
 from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import failure_output, find_problem, run_on_each
 from flightmode.parts.app.machines.state import Problem
-from flightmode.parts.app.migration.events import REFUSAL, EventKind, MigrationEvent, parse_event
+from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, STOPPED, EventKind, MigrationEvent, parse_event
 from flightmode.parts.app.migration.rules.locks import MOST_TRIES
 from flightmode.parts.entry.haproxy.request_hold import LEASE_S
 from flightmode.process.background_tasks import start_reported_task
@@ -42,6 +42,11 @@ _RENEW_S: Final = LEASE_S / 3
 
 def _now_s() -> float:
     return asyncio.get_running_loop().time()
+
+
+def is_abandoned(problem: Problem | None) -> bool:
+    """Whether the guard has stopped the migration only because its deploy was silent."""
+    return problem is not None and f"{STOPPED}{ABANDONED}" in problem.text
 
 
 class DeployHold:
@@ -200,8 +205,11 @@ class GuardedMigration:
         for event in self._parse(result.out[len(self._received_lines) :] if result.status == 0 else ""):
             if event.kind is not EventKind.HOLD:
                 await self._follow(event)
-        await self._release_hold()
-        return find_problem(result)
+        problem = find_problem(result)
+        # The silence may have hidden the event of a commit.
+        if not is_abandoned(problem):
+            await self._release_hold()
+        return problem
 
     async def _release_hold(self, *, resumes_workers: bool = False) -> None:
         """End the hold, unless a committed change may need it."""

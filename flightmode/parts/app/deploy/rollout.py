@@ -14,7 +14,7 @@ from flightmode.operations.local.progress_events import Caution
 from flightmode.parts.app.deploy.drains import DeployTraffic, hurry_entries
 from flightmode.parts.app.deploy.failure_report import FailureReport, suggest_log_command, summarize_failure
 from flightmode.parts.app.deploy.findings_gate import FindingsGate
-from flightmode.parts.app.deploy.guarded_migration import SWITCH_HOLD_S, DeployHold, GuardedMigration
+from flightmode.parts.app.deploy.guarded_migration import SWITCH_HOLD_S, DeployHold, GuardedMigration, is_abandoned
 from flightmode.parts.app.deploy.migration_steps import Migrate
 from flightmode.parts.app.deploy.rules.next_step import (
     DeployInputs,
@@ -33,7 +33,6 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems, ServingProblem
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
-from flightmode.parts.app.migration.events import ABANDONED, STOPPED
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ReadChunk
@@ -326,7 +325,7 @@ class DeployRollout:
         if has_customers and not is_paused:
             problem = await self._migrate_with_guard(name, release)
             # A link outlasts a longer silence than the guard does.
-            if problem and f"{STOPPED}{ABANDONED}" in problem.text:
+            if is_abandoned(problem):
                 machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
                 problem = await self._migrate_with_guard(name, release)
         else:

@@ -159,24 +159,48 @@ async def test_the_workers_resume_if_a_machine_can_not_record_the_grant(
     assert is_at_rest(shop)
 
 
-async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
-    shop: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def abandon_migrations(shop: Site, monkeypatch: pytest.MonkeyPatch, count: int, *, tells_commit: bool) -> list[str]:
+    """Stop the first `count` runs after the incompatible commit.  The result gets the command of each run."""
     ams = shop.hosts["ams"]
     run = ams.run
-    has_read_commit = asyncio.Event()
+    has_read_events = asyncio.Event()
+    migrations = list[str]()
 
     async def stop_after_commit(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
         if "incompatible" in ams.guard_events and command.endswith(f".events {len(ams.guard_events)}"):
-            has_read_commit.set()
-        if "daemon.migration_guard" not in command or not shop.incompatible_change:
+            has_read_events.set()
+        if "daemon.migration_guard" not in command:
+            return await run(command, stdin)
+        migrations.append(command)
+        if len(migrations) > count:
             return await run(command, stdin)
         await ams._run_guard()
         shop.incompatible_change = ""
-        await has_read_commit.wait()
+        if tells_commit:
+            await has_read_events.wait()
+        else:
+            ams.guard_events = ""
         return RemoteCommandResult(1, f"{STOPPED}{ABANDONED}\nDeploy again.", "")
 
     monkeypatch.setattr(ams, "run", stop_after_commit)
+    return migrations
+
+
+@pytest.mark.parametrize("tells_commit", [True, False])
+async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
+    shop: Site, monkeypatch: pytest.MonkeyPatch, tells_commit: bool
+) -> None:
+    abandon_migrations(shop, monkeypatch, 1, tells_commit=tells_commit)
     await shop.deploy("b")
     assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, migrate, b ams, open ams, b fra, open fra"
+    assert is_at_rest(shop)
+
+
+async def test_a_migration_is_repeated_only_once_and_its_failure_switches_no_machine(
+    shop: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    migrations = abandon_migrations(shop, monkeypatch, 3, tells_commit=False)
+    with pytest.raises(errors.MigrationFailed, match="may have committed an incompatible change"):
+        await shop.deploy("b")
+    assert (len(migrations), shop.releases) == (2, ["a", "a"])
     assert is_at_rest(shop)
