@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from flightmode.parts.app.migration.events import EventKind, GuardSettings, MigrationEvent
 from flightmode.parts.app.migration.guard import MigrationGuard
 from flightmode.parts.app.migration.hold import GuardHold
+from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
 from flightmode.parts.app.migration.rules import messages
 from flightmode.parts.app.migration.rules.messages import Message
@@ -26,8 +27,8 @@ class GuardFiles:
 
 
 class _Hold(GuardHold):
-    def __init__(self, settings: GuardSettings, files: GuardFiles) -> None:
-        super().__init__(settings)
+    def __init__(self, settings: GuardSettings, lease: GuardLease, files: GuardFiles) -> None:
+        super().__init__(settings, lease)
         self._files = files
 
     def tell(self, kind: EventKind, text: str = "") -> None:
@@ -41,6 +42,10 @@ class _Watch(LockWatch):
     def __init__(self, database: MigrationDatabase) -> None:
         super().__init__("", 0, "")
         self._database = database
+
+    async def read_clock_s(self) -> float:
+        """The lease is not modelled, so it never expires."""
+        return 0.0
 
     async def keep_watching(self, is_needed: Callable[[], bool]) -> None:
         self.is_connected.set()
@@ -59,7 +64,7 @@ class SimulatedGuard(MigrationGuard):
         settings = GuardSettings("", 0, budget_s, "", True, "", "")
         super().__init__(settings, {"DATABASE_URL": ""})
         self._database = database
-        self._hold = _Hold(settings, files)
+        self._hold = _Hold(settings, self._lease, files)
         self._watch = _Watch(database)
 
     async def migrate(self, transactions: Transactions) -> bool:

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from bench.harness.postgres_servers import Server
-from flightmode.parts.app.migration.events import REFUSAL, find_stop
+from flightmode.parts.app.migration import lease, lock_watch
+from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, find_stop
+from flightmode.parts.app.migration.session import MigrationSession
 from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop
 from tests.integration.proxy.in_process import in_process
 from tests.integration.server_dirs import room
@@ -18,6 +20,7 @@ pytestmark = [pytest.mark.integration]
 WAITS = "wait_event_type = 'Lock'"
 DJANGO_ADD_FIELD = ("ALTER TABLE hats ADD size int DEFAULT 0 NOT NULL", "ALTER TABLE hats ALTER size DROP DEFAULT")
 RECORD = "INSERT INTO coats DEFAULT VALUES RETURNING id"
+RAISE_PRICES = "UPDATE hats SET price = price * 100"
 
 
 @pytest.fixture(scope="module")
@@ -262,3 +265,74 @@ async def test_a_function_that_drops_a_column_is_held_at_the_commit(shop: Shop) 
 async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> None:
     await shop.migrate("SELECT 1", driver="psql", PGSSLMODE="require")
     assert "insists on TLS" in shop.read_events()[0].text
+
+
+@pytest.fixture
+async def clock(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Add `clock.ahead_s` to the server's time, as a pause of the guard would.  Only a commit checks the lease."""
+    await shop.ask("DROP SCHEMA IF EXISTS test CASCADE; CREATE SCHEMA test CREATE TABLE clock (ahead_s int)")
+    await shop.ask("INSERT INTO test.clock VALUES (0)")
+    monkeypatch.setattr(lock_watch, "_CLOCK", f"{lock_watch._CLOCK} + ahead_s FROM test.clock")
+    monkeypatch.setattr(lease, "_POLL_S", 3600.0)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("clock")
+@pytest.mark.parametrize("is_repeat", [False, True])
+@pytest.mark.parametrize(("before", "after"), [((), (RAISE_PRICES,)), (("BEGIN", RAISE_PRICES), ("COMMIT",))])
+async def test_a_paused_migration_commits_nothing_more(
+    shop: Shop, before: tuple[str, ...], after: tuple[str, ...], is_repeat: bool, capfd: pytest.CaptureFixture[str]
+) -> None:
+    until_resumed = f"\\! cd {shop.directory}; touch paused; until [ -e go ]; do sleep 0.05; done"
+    first = "SELECT 1" if is_repeat else "ALTER TABLE hats DROP name"
+    migration = shop.migrate(first, *before, until_resumed, *after, driver="psql", is_repeat=is_repeat)
+    shop.grant()
+    await until((shop.directory / "paused").exists, "the migration is under way")
+    await shop.ask("UPDATE test.clock SET ahead_s = 30")
+    # A renewal from before the pause, which the guard has not noticed yet.
+    (shop.directory / "lock").touch()
+    (shop.directory / "go").touch()
+    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 5)
+    assert ABANDONED in capfd.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("clock")
+@pytest.mark.parametrize("driver", ["prepared", "asyncpg"])
+async def test_a_grant_from_before_a_pause_is_void(shop: Shop, driver: str) -> None:
+    migration = shop.migrate("BEGIN", RAISE_PRICES, "ALTER TABLE hats DROP name", "COMMIT", driver=driver)
+    await shop.until_hold()
+    await shop.ask("UPDATE test.clock SET ahead_s = 30")
+    shop.grant()
+    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 5)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("clock")
+async def test_the_server_ends_a_transaction_that_is_paused_between_its_check_and_its_commit(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check = MigrationSession._require_lease_for_commit
+    open_transactions = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'"
+    has_resumed = asyncio.Event()
+
+    async def pause_after_check(session: MigrationSession, statement: str) -> None:
+        await check(session, statement)
+        if statement == "COMMIT":
+            await until(lambda: shop.ask(open_transactions), "the server has ended the session", equals=0)
+            has_resumed.set()
+
+    monkeypatch.setattr(MigrationSession, "_require_lease_for_commit", pause_after_check)
+    # The lease then ends in two seconds for the server, and later for the guard.
+    await shop.ask("UPDATE test.clock SET ahead_s = -23")
+    migration = shop.migrate("BEGIN", RAISE_PRICES, "COMMIT", driver="psql", is_repeat=True)
+    assert await migration != 0
+    assert has_resumed.is_set()
+    assert await shop.ask("SELECT min(price) FROM hats") == 5
+
+
+@pytest.mark.slow
+async def test_the_lease_outlives_the_connection_that_reads_the_clock(shop: Shop) -> None:
+    watches = "FROM pg_stat_activity WHERE application_name = 'flightmode migration guard'"
+    migration = shop.migrate(f"SELECT pg_terminate_backend(pid, 9000) {watches}", RAISE_PRICES, is_repeat=True)
+    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)

@@ -187,7 +187,7 @@ class GuardedMigration:
     async def run(self, release: str) -> Problem | None:
         """Return the migration's problem.  After an incompatible change, the hold is left to the caller."""
         machines = self._machines
-        step = Migrate(release, machines.record.attempt, self._guard)
+        step = Migrate(release, machines.record.attempt, self._guard, is_repeat=self._is_repeated)
         migration = asyncio.create_task(machines.run_step(self._name, step))
         try:
             while (text := await self._read_events(migration)) is not None:

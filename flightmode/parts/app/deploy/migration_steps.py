@@ -40,9 +40,13 @@ class Migrate(LockedStep):
     """Empty if the migration needs no guard: in a pause, or if there are no customers."""
     is_paused: bool = False
     """Whether the user has declared a pause.  Then no lock has a time limit, and all machines switch at once."""
+    is_repeat: bool = False
+    """Whether an interrupted run had a hold."""
 
     def render_change(self, config: Config) -> str:
-        return run_migration(config, self.release, self.attempt, self.guard, is_paused=self.is_paused)
+        return run_migration(
+            config, self.release, self.attempt, self.guard, is_paused=self.is_paused, is_repeat=self.is_repeat
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +105,9 @@ def can_hold(config: Config) -> bool:
     return site is not None and site.has_scheduler
 
 
-def run_migration(config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False) -> str:
+def run_migration(
+    config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False, is_repeat: bool = False
+) -> str:
     """Run `app.migrate`, and leave the markers that say so."""
     at = config.app.instance
     migrate = config.app.migrate
@@ -112,7 +118,7 @@ exec {wrap_command(migrate)}""")
     print_events = []
     has_changed = "true" if is_paused else "false"
     if guard:
-        settings = _build_guard_settings(config, guard)
+        settings = _build_guard_settings(config, guard, is_repeat=is_repeat)
         start = ["-I", "-m", "flightmode.daemon.migration_guard", json.dumps(asdict(settings))]
         command = sh(t"exec {RELEASE_PYTHON:raw} {start} /bin/sh -c {command}")
         properties.append(f"ReadWritePaths={settings.events_file}")
@@ -135,7 +141,7 @@ exec {wrap_command(migrate)}""")
     return "\n".join((*before, run, mark_as_incompatible, mark_as_migrated, *print_events))
 
 
-def _build_guard_settings(config: Config, guard: str) -> GuardSettings:
+def _build_guard_settings(config: Config, guard: str, *, is_repeat: bool) -> GuardSettings:
     at = config.app.instance
     return GuardSettings(
         proxy_host=proxy_host(config),
@@ -146,6 +152,7 @@ def _build_guard_settings(config: Config, guard: str) -> GuardSettings:
         events_file=_name_file(at, guard, "events"),
         grant_file=_name_file(at, guard, "grant"),
         lock_file=at.lock_owner_file,
+        is_repeat=is_repeat,
     )
 
 

@@ -28,6 +28,17 @@ class GuardSettings:
     grant_file: str
     lock_file: str = ""
     """The deploy's lock, whose time changes while the deploy reaches this machine."""
+    is_repeat: bool = False
+    """Whether an interrupted run had a hold.  Then this run needs a lease from its start."""
+
+
+class MigrationStopped(Exception):
+    """The transaction must be rolled back, and not retried."""
+
+    def __init__(self, cause: str, remedy: str) -> None:
+        super().__init__(cause)
+        self.cause = cause
+        self.remedy = remedy
 
 
 class EventKind(StrEnum):

@@ -11,8 +11,9 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.parts.app.migration.events import STOPPED, EventKind, GuardSettings
-from flightmode.parts.app.migration.hold import GuardHold, MigrationStopped
+from flightmode.parts.app.migration.events import STOPPED, EventKind, GuardSettings, MigrationStopped
+from flightmode.parts.app.migration.hold import GuardHold
+from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
 from flightmode.parts.app.migration.rules import locks, messages
 from flightmode.parts.app.migration.rules.locks import LockWait, Obstacle, TransactionState, Verdict
@@ -48,7 +49,8 @@ class MigrationGuard:
         self._variables = variables
         self._name = f"migration {secrets.token_hex(4)}-"
         self._numbers = itertools.count(1)
-        self._hold = GuardHold(settings)
+        self._lease = GuardLease(settings, self._read_server_clock)
+        self._hold = GuardHold(settings, self._lease)
         self._watch = LockWatch(settings.proxy_host, settings.proxy_port, variables["DATABASE_URL"])
         self._sessions = dict[str, _Watched]()
         self._baselines = dict[bytes, Catalog]()
@@ -90,7 +92,7 @@ class MigrationGuard:
     async def _run_until_abandoned(self, command: Sequence[str], variables: Mapping[str, str]) -> int:
         async with asyncio.TaskGroup() as group:
             running = group.create_task(_run_command(command, variables))
-            abandoned = group.create_task(self._hold.wait_until_abandoned())
+            abandoned = group.create_task(self._lease.wait_until_expired())
             await asyncio.wait([running, abandoned], return_when=asyncio.FIRST_COMPLETED)
             running.cancel()
             abandoned.cancel()
@@ -133,7 +135,7 @@ class MigrationGuard:
         database = parameters.get(b"database") or parameters.get(b"user", b"")
         server = await self._connect()
         session = MigrationSession(
-            name, client, server, SessionContext(self._hold, self._send_cancel, self._wait_for_retry)
+            name, client, server, SessionContext(self._hold, self._lease, self._send_cancel, self._wait_for_retry)
         )
         self._sessions[name] = _Watched(session)
         try:
@@ -153,6 +155,14 @@ class MigrationGuard:
         except TimeoutError:
             cause = f"its guard can't reach the database: {self._watch.problem}"
             raise MigrationStopped(cause, "Check `flightmode status`, and deploy again.") from None
+
+    async def _read_server_clock(self) -> float:
+        """Raises MigrationStopped if the database stays away."""
+        # A cancelled query would send a cancel request, which might hit the watch's next query.
+        while (now_s := await asyncio.shield(self._watch.read_clock_s())) is None:
+            await asyncio.sleep(POLL_S)
+            await self._wait_for_watch()
+        return now_s
 
     async def _connect(self) -> Peer:
         return Peer(*await asyncio.open_connection(self._settings.proxy_host, self._settings.proxy_port))

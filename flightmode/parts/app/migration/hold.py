@@ -6,30 +6,21 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, EventKind, GuardSettings, MigrationEvent
+from flightmode.parts.app.migration.events import REFUSAL, EventKind, GuardSettings, MigrationEvent, MigrationStopped
+from flightmode.parts.app.migration.lease import GuardLease
 
 _POLL_S: Final = 0.01
 _GRANT_WITHIN_S: Final = 90.0
 """A deploy answers sooner, even if it waits for workers and for slow requests."""
-_ABANDONED_S: Final = 25.0
-"""Shorter than a conductor needs to give this machine up, and to repeat the migration on another."""
 _NAMED_CHANGES: Final = 3
-
-
-class MigrationStopped(Exception):
-    """The transaction must be rolled back, and not retried."""
-
-    def __init__(self, cause: str, remedy: str) -> None:
-        super().__init__(cause)
-        self.cause = cause
-        self.remedy = remedy
 
 
 class GuardHold:
     """The hold that all sessions of a migration share."""
 
-    def __init__(self, settings: GuardSettings) -> None:
+    def __init__(self, settings: GuardSettings, lease: GuardLease) -> None:
         self._settings = settings
+        self._lease = lease
         self._needed_by = set[str]()
         self._number = 0
         self._asked_s: float | None = None
@@ -52,6 +43,9 @@ class GuardHold:
         if self.is_incompatible or not self._settings.can_hold:
             return
         self._needed_by.add(session)
+        # The lease begins before the request, because the machine may be paused before it has read the grant.
+        self._lease.is_needed = True
+        await self._lease.require()
         if self._asked_s is None:
             self._asked_s = time.monotonic()
             self._number += 1
@@ -80,24 +74,6 @@ class GuardHold:
         if not self.is_incompatible:
             self.is_incompatible = True
             self.tell(EventKind.INCOMPATIBLE, _summarize(changes))
-
-    async def wait_until_abandoned(self) -> MigrationStopped:
-        """Return when the deploy has fallen silent after it has granted a hold.  Two migrations must never overlap."""
-        renewed_ns: int | None = None
-        renewed_s = time.monotonic()
-        while self.granted_s is None or time.monotonic() - renewed_s < _ABANDONED_S:
-            await asyncio.sleep(_ABANDONED_S / 50)
-            if (changed_ns := self._read_lock_time_ns()) not in (renewed_ns, None):
-                renewed_ns = changed_ns
-                renewed_s = time.monotonic()
-        return MigrationStopped(ABANDONED, "Check `flightmode status`, and deploy again.")
-
-    def _read_lock_time_ns(self) -> int | None:
-        """None: the deploy has given up its lock."""
-        try:
-            return Path(self._settings.lock_file).stat().st_mtime_ns
-        except FileNotFoundError:
-            return None
 
     def _read_grant(self) -> str:
         return Path(self._settings.grant_file).read_text(encoding="utf-8").strip()

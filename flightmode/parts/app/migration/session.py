@@ -10,7 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.parts.app.migration.hold import GuardHold, MigrationStopped
+from flightmode.parts.app.migration.events import MigrationStopped
+from flightmode.parts.app.migration.hold import GuardHold
+from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.rules import messages, schema
 from flightmode.parts.app.migration.rules.locks import Verdict, advise_on_statement
 from flightmode.parts.app.migration.rules.messages import Message
@@ -19,6 +21,9 @@ from flightmode.parts.app.migration.rules.transcript import Request, Transcript,
 _KEPT_BACK_MESSAGES: Final = 1000
 _QUOTED_CHARACTERS: Final = 300
 _SPLIT: Final = "Change the rows in one deploy, and the schema in another."
+_IDLE_UNTIL: Final = """SELECT pg_catalog.set_config('idle_in_transaction_session_timeout',
+    greatest(1, 1000 * ({} - extract(epoch FROM pg_catalog.clock_timestamp())))::int::text, true)"""
+"""Has the server end the session at this time, unless it has got the transaction's next statement."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +47,7 @@ class SessionContext:
     """What a session needs of the guard."""
 
     hold: GuardHold
+    lease: GuardLease
     send_cancel: Callable[[Message], Awaitable[None]]
     wait_for_retry: Callable[[MigrationSession], Awaitable[None]]
 
@@ -135,6 +141,7 @@ class MigrationSession:
                 return self._server.send(message)
             if statement := self.transcript.find_statement(message):
                 await self._hold_before_commit(statement)
+                await self._require_lease_for_commit(statement)
                 self.statement = statement
             self._forward(message)
             await self._server.writer.drain()
@@ -161,6 +168,21 @@ class MigrationSession:
                 self._may_forward.set()
         if self._changes:
             await hold.acquire(self.name, self._changes)
+        await self._wait_for_turn()
+
+    async def _require_lease_for_commit(self, statement: str) -> None:
+        """Raise MigrationStopped if this statement may commit, and another machine may have repeated the migration."""
+        lease = self._context.lease
+        is_in_block = self._status != messages.IDLE
+        if not lease.is_needed or (is_in_block and not ends_transaction(statement)):
+            return
+        is_commit = statement.lstrip().upper().startswith(("COMMIT", "END"))
+        if is_commit and is_in_block and self._status != messages.FAILED and self._request is None and lease.expires_s:
+            # The machine may be paused between the check and the COMMIT.
+            await self._run_own(messages.build_query(_IDLE_UNTIL.format(lease.expires_s)))
+            if self._verdict is Verdict.CONTINUE:
+                self._may_forward.set()
+        await lease.require()
         await self._wait_for_turn()
 
     def _forward(self, message: Message) -> None:
@@ -364,6 +386,8 @@ class MigrationSession:
 
     async def _repeat_request(self, request: Request) -> None:
         """Send the request again, and compare the part of its response that the client has received."""
+        if request.may_commit:
+            await self._context.lease.require()
         self._tags = []
         self._is_running = True
         self._server.send(*request.messages)

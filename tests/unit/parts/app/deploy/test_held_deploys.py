@@ -190,8 +190,9 @@ def abandon_migrations(shop: Site, monkeypatch: pytest.MonkeyPatch, count: int, 
 async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
     shop: Site, monkeypatch: pytest.MonkeyPatch, tells_commit: bool
 ) -> None:
-    abandon_migrations(shop, monkeypatch, 1, tells_commit=tells_commit)
+    migrations = abandon_migrations(shop, monkeypatch, 1, tells_commit=tells_commit)
     await shop.deploy("b")
+    assert ['"is_repeat": true' in command for command in migrations] == [False, True]
     assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, migrate, b ams, open ams, b fra, open fra"
     assert is_at_rest(shop)
 
