@@ -161,6 +161,9 @@ def explain_migration(output: str, paths: Sequence[str]) -> FailureExplanation:
         return FailureExplanation(cause, remedy, "flightmode first-aid")
     if "rolled back by a failover" in output:
         return FailureExplanation(cause, "The migration is not at fault. Deploy again.", "flightmode status")
+    if "No module named flightmode.daemon.migration_guard" in output:
+        remedy = "The migration has not begun. Run `flightmode upgrade`, and deploy again."
+        return FailureExplanation("this machine runs an older Flightmode", remedy, "flightmode upgrade")
     if not name:
         return _explain_missing_tool(output) or FailureExplanation(cause, "", "")
     files = [path for path in paths if path.endswith(".py") and all(mark in path for mark in marks)]

@@ -141,6 +141,14 @@ async def test_a_failover_is_not_blamed_on_the_migration(site: Site) -> None:
         await site.deploy("b")
 
 
+async def test_a_machine_without_a_guard_asks_for_an_upgrade(site: Site) -> None:
+    site.broken = {"migrate"}
+    site.migration_error = "/opt/flightmode/0.4.0/bin/python3: No module named flightmode.daemon.migration_guard"
+    with pytest.raises(errors.MigrationFailed, match="this machine runs an older Flightmode") as caught:
+        await site.deploy("b")
+    assert (caught.value.hint_text, site.releases) == ("flightmode upgrade", ["a", "a"])
+
+
 async def test_the_workers_resume_if_a_machine_can_not_record_the_grant(
     shop: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
