@@ -15,6 +15,8 @@ from flightmode.parts.app.migration.session import Peer
 
 _DEADLOCK_TIMEOUT_S: Final = 1.0
 """PostgreSQL cancels autovacuum for whoever has waited so long."""
+_NOTICES_LOSS_S: Final = 6.0
+"""TCP's keepalive and `client_connection_check_interval` end the statement of a lost client after this time."""
 _TABLE_OID: Final = 16384
 
 
@@ -147,16 +149,20 @@ class MigrationDatabase:
                         catalog = json.dumps([[_TABLE_OID, "public", "orders", rows]])
                         peer.send(Message(messages.ROW, bytes(6) + catalog.encode()))
                     case _ if text in self.work_s:
-                        response = await self._execute(name, text, columns)
+                        response = await self._execute(peer, name, text, columns)
                         status = messages.FAILED if response.kind == messages.ERROR else status
                         peer.send(response)
         finally:
             self._unlock(name)
 
-    async def _execute(self, name: str, text: str, columns: set[str]) -> Message:
+    async def _execute(self, peer: Peer, name: str, text: str, columns: set[str]) -> Message:
         statement = self._statement = asyncio.create_task(self._work(name, text))
         try:
-            await asyncio.wait([statement])
+            while not statement.done() and not peer.reader.at_eof():
+                await asyncio.wait([statement], timeout=0.25)
+            await asyncio.wait([statement], timeout=_NOTICES_LOSS_S - 0.25)
+            if not statement.done():
+                raise EOFError
         finally:
             statement.cancel()
         if statement.cancelled():

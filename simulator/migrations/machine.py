@@ -45,6 +45,7 @@ class MigrationMachine:
         self.running_requests = 0
         self.is_cut = False
         self.is_gone = False
+        self.has_lost_power = False
         """Whether it stays away, so that the next conductor leaves it out."""
         self.migrated_s = math.inf
         self.switched_s = math.inf
@@ -65,6 +66,7 @@ class MigrationMachine:
         return self._steps[-1]
 
     def lose_power(self) -> None:
+        self.has_lost_power = True
         for step in self._steps:
             step.cancel()
         self._change_hold("end")

@@ -13,6 +13,7 @@ _DRAIN_S: Final = 3.0
 _MIGRATION_S: Final = 15.0
 _SWITCH_S: Final = 30.0
 _LEASE_S: Final = 15.0
+_LOST_GUARD_S: Final = 6.0
 _SLACK_S: Final = 0.75
 """For polls and round trips."""
 
@@ -99,7 +100,8 @@ def _check_waits(world: MigrationWorld) -> Iterator[str]:
     """The guard limits the queue even without its deploy.  A hold's drain lasts only if requests are slow."""
     if world.pauses or "failover" in world.faults:
         return
-    if world.database.longest_queue_s >= 1.0:
+    has_lost_guard = any(machine.has_lost_power for machine in world.machines)
+    if world.database.longest_queue_s >= 1.0 + has_lost_guard * _LOST_GUARD_S:
         yield f"customers have queued for {world.database.longest_queue_s:.2f} s behind a waiting migration"
     limit_s = world.config.app.lock_timeout_s + _SLACK_S + (_DRAIN_S if world.slow_share else 0.0)
     if not world.faults and (waited_s := _measure_early_wait_s(world)) > limit_s:

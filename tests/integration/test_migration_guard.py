@@ -331,6 +331,12 @@ async def test_the_server_ends_a_transaction_that_is_paused_between_its_check_an
     assert await shop.ask("SELECT min(price) FROM hats") == 5
 
 
+async def test_the_server_ends_the_statement_of_a_lost_machine(shop: Shop) -> None:
+    note = "CREATE TABLE noted AS SELECT current_setting('client_connection_check_interval') AS setting"
+    assert await shop.migrate(note) == 0
+    assert await shop.ask("SELECT setting FROM noted") == "1s"
+
+
 @pytest.mark.slow
 async def test_the_lease_outlives_the_connection_that_reads_the_clock(shop: Shop) -> None:
     watches = "FROM pg_stat_activity WHERE application_name = 'flightmode migration guard'"

@@ -129,6 +129,8 @@ class MigrationGuard:
         await self._wait_for_watch()
         name = f"{self._name}{next(self._numbers)}"
         parameters = messages.parse_startup(startup) | {b"application_name": name.encode()}
+        # Without its guard, a statement would keep its place in the lock queue, and the customers behind it.
+        parameters[b"client_connection_check_interval"] = b"1s"
         fallback = re.escape(self._settings.fallback_option.encode()) + rb"(?!\S)"
         if options := re.sub(fallback, b"", parameters.pop(b"options", b"")).strip():
             parameters[b"options"] = options
