@@ -287,6 +287,7 @@ pub struct Limits {
     pub per_database: usize,
     pub per_ip: usize,
     pub preauth_bytes: usize,
+    /// The time for a login. In a burst, all logins share their client's CPU, and end together.
     pub preauth_s: f64,
     pub max_message: usize,
     pub buffer: usize,
@@ -301,7 +302,7 @@ impl Default for Limits {
             per_database: 0,
             per_ip: 0,
             preauth_bytes: 10_240,
-            preauth_s: 10.0,
+            preauth_s: 60.0,
             max_message: 1 << 30,
             buffer: 65_536,
             memory_mb: 256,

@@ -3,6 +3,7 @@
 //! Until it is authenticated, a client may use at most `preauth_bytes` of memory and `preauth_s` of
 //! time.
 
+use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -123,17 +124,19 @@ impl LoginError {
     }
 }
 
-/// Runs the login of a new connection. The caller must apply a timeout.
+/// Runs the login of a new connection. The caller must apply a timeout. `asker` says who has asked
+/// to log in, also if that timeout ends the login.
 pub async fn run_login(
     mut stream: Stream,
     address: Option<IpAddr>,
     auth: &Rc<Authenticator>,
     config: &Config,
+    asker: &Cell<ClientKind>,
 ) -> Result<ConnectionKind, LoginError> {
     let mut unread = BytesMut::with_capacity(1024);
     let within = Duration::from_secs_f64(config.limits.preauth_s.max(0.1) * KNOWN_WITHIN);
     let until = Instant::now() + within;
-    let outcome = run_handshake(&mut stream, &mut unread, address, auth, config, until).await;
+    let outcome = run_handshake(&mut stream, &mut unread, address, auth, config, until, asker).await;
     match outcome {
         Ok(FirstPacket::Cancel(key)) => Ok(ConnectionKind::Cancel(key, stream)),
         Ok(FirstPacket::Guest(mut guest)) => {
@@ -166,6 +169,7 @@ async fn run_handshake(
     auth: &Rc<Authenticator>,
     config: &Config,
     until: Instant,
+    asker: &Cell<ClientKind>,
 ) -> Result<FirstPacket, LoginError> {
     let mut greeting = Handshake::new(EncryptionOffer {
         tls: auth.acceptor.is_some() && matches!(stream, Stream::Tcp(_)),
@@ -209,9 +213,9 @@ async fn run_handshake(
                 let negotiated = startup.negotiate_version();
                 let guest = parse_startup(&startup, &negotiated, config);
                 let guest = guest.map_err(|refused| refused.with_attempt(ClientKind::Application))?;
-                let asker = guest.kind();
+                asker.set(guest.kind());
                 let guest = authenticate(stream, unread, address, auth, config, guest, until).await;
-                let guest = guest.map_err(|refused| refused.with_attempt(asker))?;
+                let guest = guest.map_err(|refused| refused.with_attempt(asker.get()))?;
                 return Ok(FirstPacket::Guest(Box::new(guest)));
             }
         }

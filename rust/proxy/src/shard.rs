@@ -1,5 +1,6 @@
 //! Serves a new connection on a shard: the login, and then the console, replication or the relay.
 
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -39,12 +40,13 @@ pub async fn serve_connection(
     // stop.
     let entering = (!shard.draining.get()).then(|| LoginGuard::new(&shard));
     let within = Duration::from_secs_f64(config.limits.preauth_s.max(0.1));
+    let asker = Cell::new(ClientKind::Stranger);
     let arrival = tokio::time::timeout(within, async {
         if kind.proxied {
             address = proxy_protocol::read_header(&mut stream, address).await?;
         }
         let ip = address.map(|address| address.ip());
-        run_login(stream, ip, &auth, &config).await
+        run_login(stream, ip, &auth, &config, &asker).await
     })
     .await;
     let who = LoginAttempt::new(address, ClientKind::Stranger);
@@ -71,7 +73,7 @@ pub async fn serve_connection(
             let client = who.address;
             tracing::debug!(client, "the client left during the login: {wrong}");
         }
-        Err(_) => shard.on_login_refused(&who, "57014", "too slow to log in"),
+        Err(_) => shard.on_login_refused(&LoginAttempt::new(address, asker.get()), "57014", "too slow to log in"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tests that a client that is logging in during a stop or takeover gets an answer.
+//! Tests that a client that is logging in during a stop or takeover gets an answer, and what
+//! becomes of one that is slow.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,12 +12,16 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A proxy, and a connection that it has accepted and that has sent nothing yet.
 fn proxy_with_a_visitor() -> (Proxy, TcpStream) {
+    proxy_with("trust", "{}")
+}
+
+fn proxy_with(method: &str, limits: &str) -> (Proxy, TcpStream) {
     let probe = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = probe.local_addr().expect("its own port").port();
     drop(probe);
     let text = format!(
-        r#"{{"listen":[{{"host":"127.0.0.1","port":{port}}}],"nodes":{{}},
-           "auth":{{"rules":[{{"type":"host","method":"trust"}}]}}}}"#
+        r#"{{"listen":[{{"host":"127.0.0.1","port":{port}}}],"nodes":{{}},"limits":{limits},
+           "auth":{{"rules":[{{"type":"host","method":"{method}"}}]}}}}"#
     );
     let config: config::Config = serde_json::from_str(&text).expect("settings");
     let proxy = Proxy::start(&config, Vec::new()).expect("it starts");
@@ -70,5 +75,18 @@ fn a_proxy_is_not_given_away_while_somebody_logs_in() {
     let until = Instant::now() + PATIENCE;
     while !proxy.is_takeover_done() {
         assert!(Instant::now() < until, "nobody is here any more");
+    }
+}
+
+#[test]
+fn a_login_that_runs_out_of_time_counts_as_failed_but_a_silent_connection_does_not() {
+    for asks in [true, false] {
+        let (proxy, mut visitor) = proxy_with("scram-sha-256", r#"{"preauth_s":1}"#);
+        if asks {
+            log_in(&mut visitor);
+        }
+        visitor.read_to_end(&mut Vec::new()).expect("it is closed");
+        let failed = serde_json::json!(proxy.stats().logins.failed).to_string();
+        assert_eq!(failed.contains("57014"), asks, "{failed}");
     }
 }

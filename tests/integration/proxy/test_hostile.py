@@ -90,6 +90,17 @@ def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(greeting: str, rea
     assert is_well(real)
 
 
+@pytest.mark.slow
+def test_a_login_may_take_as_long_as_a_burst_from_a_busy_application(real: Flightmode):
+    """1,000 logins from one process with a third of a core all end together, after over 20 s."""
+    with room("fm-burst-") as base, proxy(base, real.front.nodes["ams"], limits={}) as made:
+        wire = raw(made, b"")
+        with wire.socket:
+            assert select.select([wire.socket], [], [], 25) == ([], [], [])
+            wire.send(startup())
+            assert wire.next()[0] == "R"
+
+
 def test_pitfall_34_a_login_byte_by_byte_is_closed_by_its_deadline(real: Flightmode):
     """Each byte comes in time, but the whole packet would take a minute."""
     told, pause_s = b"nothing", 0.05
