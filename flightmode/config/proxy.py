@@ -161,7 +161,12 @@ class Proxy(Section):
         description="Whether the proxy loads Flightmode's library into its sessions in PostgreSQL. Turn it off only "
         "if it crashes. Without it, a failover can leave commits in doubt, and `status` shows FM676.",
     )
-    pool_size: int = Field(default=20, ge=1, le=10_000, description="Server connections for each database and user.")
+    pool_size: int = Field(
+        default=20,
+        ge=1,
+        le=10_000,
+        description="Server connections for each database and user. Pages get a tenth more if workers hold all.",
+    )
     min_pool_size: int = Field(
         default=0, ge=0, le=10_000, description="How many server connections of a pool stay open even when idle."
     )

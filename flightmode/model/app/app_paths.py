@@ -27,11 +27,13 @@ RUN: Final = f"{DIRECTORY}/run"
 """The script `run RELEASE_DIRECTORY COMMAND`.  It runs a shell command in the project's directory,
 behind links, with the release's `.venv/bin` first on the PATH.  In an image, it runs the command there."""
 WEB_UNIT: Final = "flightmode-app.service"
+WORKER_PREFIX: Final = "flightmode-worker-"
+JOB_RUN_PREFIX: Final = "flightmode-job@"
 
 
 def worker_unit(name: str) -> str:
     """Return the unit of one of `app.workers`."""
-    return f"flightmode-worker-{name}.service"
+    return f"{WORKER_PREFIX}{name}.service"
 
 
 @dataclass(frozen=True, slots=True)

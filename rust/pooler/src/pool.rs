@@ -6,28 +6,32 @@
 //! Rules
 //! - Clients that the same node can serve are served in strict FIFO order. A freed server goes to
 //!   the first of them at once. Only a transaction that has lost its server jumps the queue.
+//!   Background workers are in that order only among themselves (see `workers`).
 //! - A server serves one client at a time, and no new client while a cancel request for it is in
 //!   flight.
 //! - A server that was opened to a primary is closed when that primary's term ends. A server that
 //!   was opened to a standby survives its promotion, and is then the first to serve writers.
-//! - After each event, no client waits that an idle server could serve. The exception is a client
-//!   whose servers keep dying (see `login_backoff`).
+//! - After each event, no client waits that an idle server could serve. The exceptions are a
+//!   client whose servers keep dying (see `login_backoff`), and workers at their limit.
 //! - No client gets an error because an idle server died.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::id_map::IdMap;
-use crate::route::{Route, RouteOptions, choose_route};
+use crate::route::{RouteOptions, choose_route};
 use crate::topology::{NodeId, Topology, TopologyChange};
 use login_backoff::BackoffClient;
 use outage_time::OutageTime;
+use workers::WorkerShare;
 
 pub mod admin;
 mod connect;
+mod grant;
 mod login_backoff;
 mod outage_time;
 mod servers;
 mod unreachable_standbys;
+mod workers;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(pub u64);
@@ -38,7 +42,7 @@ pub struct ServerId(pub u64);
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PoolLimits {
-    /// The maximum number of servers for each node.
+    /// The maximum number of servers for each node, without the spare ones (see `workers`).
     pub size: usize,
     /// Servers for each node that stay open while the pool is in use, and for `idle_s` afterwards.
     pub warm: usize,
@@ -126,6 +130,8 @@ struct PooledServer {
     cancels: u32,
     closing: bool,
     idle_since_s: f64,
+    /// When its current client asked for a server.
+    asked_s: f64,
 }
 
 #[derive(Debug)]
@@ -143,8 +149,8 @@ struct Waiter {
 impl Waiter {
     /// Updates the client's timers, and returns whether its wait has expired. `queues`: its node
     /// has servers, and they are busy.
-    fn check_expired(&mut self, queues: bool, full_s: f64, now_s: f64) -> bool {
-        let full_at_s = self.since_s + full_s;
+    fn check_expired(&mut self, queues: bool, full_s: f64, workers: &WorkerShare, now_s: f64) -> bool {
+        let full_at_s = workers.wait_counts_from_s(self.routing.is_worker, self.since_s) + full_s;
         if queues {
             self.deadline_s = now_s + self.hold_s.max(SHORTEST_HOLD_S);
             self.look_at_s = self.deadline_s.min(full_at_s);
@@ -177,6 +183,9 @@ pub struct Pool {
     unwelcome: bool,
     absence: OutageTime,
     suspect: Option<BackoffClient>,
+    workers: WorkerShare,
+    /// False only if no worker is in the queue. It saves a search of the queue at each checkin.
+    may_workers_wait: bool,
     paused: bool,
     /// When a client last had a server or waited for one. `None` for a new pool.
     used_at_s: Option<f64>,
@@ -199,6 +208,8 @@ impl Pool {
             unwelcome: false,
             absence: OutageTime::default(),
             suspect: None,
+            workers: WorkerShare::default(),
+            may_workers_wait: false,
             paused: false,
             used_at_s: None,
             next_server: 0,
@@ -215,7 +226,7 @@ impl Pool {
         now_s: f64,
         deadline_s: f64,
     ) -> Vec<PoolAction> {
-        match self.grant_server(client, &routing) {
+        match self.grant_server(client, &routing, now_s) {
             Some(act) => vec![act],
             None => self.enqueue_client(client, routing, now_s, deadline_s),
         }
@@ -240,6 +251,7 @@ impl Pool {
         // Even a client with a hold time of zero waits for a login to finish.
         let is_known = self.choose_route(&routing, 0).node().is_some();
         let patience_s = if is_known { self.limits.login_s } else { 0.0 };
+        self.may_workers_wait |= routing.is_worker;
         self.queue.push_back(Waiter {
             client,
             routing,
@@ -273,7 +285,16 @@ impl Pool {
         found.state = ServerState::Shielded;
         self.used_at_s = Some(now_s);
         self.gave_way.clear();
+        let was_workers = self.workers.on_released(server);
+        if !was_workers {
+            self.workers.on_page_done(found.asked_s, now_s, self.limits.size);
+        }
         self.make_idle(server, now_s, &mut acts);
+        // The room for workers may have changed, and with it the number of spare servers.
+        if !self.queue.is_empty() && (was_workers || self.workers.holds_servers()) {
+            self.serve_waiters(now_s, &mut acts);
+            self.open_needed_servers(now_s, &mut acts);
+        }
         acts
     }
 
@@ -300,7 +321,10 @@ impl Pool {
             return acts;
         };
         match gone.state {
-            ServerState::Busy(client) => acts.push(PoolAction::Lost { client, server }),
+            ServerState::Busy(client) => {
+                acts.push(PoolAction::Lost { client, server });
+                self.serve_waiters(now_s, &mut acts);
+            }
             ServerState::Connecting => self.on_login_failed(gone.node, now_s, &mut acts),
             ServerState::Idle | ServerState::Shielded => (),
         }
@@ -356,7 +380,7 @@ impl Pool {
             self.unwelcome &= change != TopologyChange::NewTerm;
             self.cut_off.retain(|node| self.topology.is_standby(*node));
             self.close_wrong_role(&mut acts);
-            self.serve_waiters(&mut acts);
+            self.serve_waiters(now_s, &mut acts);
             self.open_needed_servers(now_s, &mut acts);
         }
         (change, acts)
@@ -425,7 +449,7 @@ impl Pool {
     pub fn resume(&mut self, now_s: f64) -> Vec<PoolAction> {
         self.paused = false;
         let mut acts = Vec::new();
-        self.serve_waiters(&mut acts);
+        self.serve_waiters(now_s, &mut acts);
         self.open_needed_servers(now_s, &mut acts);
         acts
     }
@@ -444,6 +468,9 @@ impl Pool {
     /// Handles the timers: expired waits, notices, unused servers and login retries.
     pub fn tick(&mut self, now_s: f64) -> Vec<PoolAction> {
         let mut acts = Vec::new();
+        self.workers.tick(now_s, self.limits.size);
+        self.may_workers_wait = self.queue.iter().any(|waiter| waiter.routing.is_worker);
+        self.serve_waiters(now_s, &mut acts);
         let (topology, cut_off) = (&self.topology, &self.cut_off);
         let (turn, full_s) = (self.turn, self.limits.full_s);
         let open: BTreeSet<NodeId> = self
@@ -455,7 +482,7 @@ impl Pool {
         self.queue.retain_mut(|waiter| {
             let node = choose_route(topology, &waiter.routing, cut_off, turn).node();
             let queues = node.is_some_and(|node| open.contains(&node));
-            let is_over = waiter.check_expired(queues, full_s, now_s);
+            let is_over = waiter.check_expired(queues, full_s, &self.workers, now_s);
             if is_over {
                 acts.push(PoolAction::Expired { client: waiter.client });
             }
@@ -492,6 +519,7 @@ impl Pool {
             .chain(self.retry_at_s.values().copied())
             .chain(unused)
             .chain(self.backoff_until_s())
+            .chain(self.workers.next_tick_s())
             .reduce(f64::min)
     }
 
@@ -502,80 +530,5 @@ impl Pool {
     /// The number of waiting clients.
     pub fn waiting_count(&self) -> usize {
         self.queue.len()
-    }
-
-    /// Makes a free server idle, and offers it to the waiting clients.
-    fn make_idle(&mut self, server: ServerId, now_s: f64, acts: &mut Vec<PoolAction>) {
-        let Some(found) = self.servers.get_mut(&server) else {
-            return;
-        };
-        found.idle_since_s = now_s;
-        if found.cancels > 0 {
-            found.state = ServerState::Shielded;
-            return;
-        }
-        if found.closing {
-            self.drop_server(server, acts);
-            self.open_needed_servers(now_s, acts);
-            return;
-        }
-        found.state = ServerState::Idle;
-        self.idle.entry(found.node).or_default().push(server);
-        // The other idle servers suit no waiting client, so at most one grant is possible.
-        self.serve_some_waiters(1, acts);
-    }
-
-    /// Grants idle servers to waiting clients, in queue order.
-    fn serve_waiters(&mut self, acts: &mut Vec<PoolAction>) {
-        self.serve_some_waiters(usize::MAX, acts);
-    }
-
-    /// Grants at most `most` servers. Clients that stay are not moved in the queue: thousands may
-    /// be held while a standby's server is idle and useless to them.
-    fn serve_some_waiters(&mut self, mut most: usize, acts: &mut Vec<PoolAction>) {
-        let mut at = 0;
-        while at < self.queue.len() && most > 0 && self.idle.values().any(|idle| !idle.is_empty()) {
-            let (client, routing) = (self.queue[at].client, self.queue[at].routing);
-            if let Some(act) = self.grant_server(client, &routing) {
-                self.queue.remove(at);
-                acts.push(act);
-                most -= 1;
-            } else {
-                at += 1;
-            }
-        }
-    }
-
-    /// Grants an idle server, if one fits. No waiting client could use it, so this overtakes
-    /// nobody.
-    pub fn grant_server(&mut self, client: ClientId, routing: &RouteOptions) -> Option<PoolAction> {
-        if self.paused || self.is_backing_off(client) {
-            return None;
-        }
-        // A reader tries each standby in turn, until one has an idle server.
-        let turns = self.topology.standbys.len().max(1);
-        let mut idle_at = |chosen: Route| {
-            let server = self.idle.get_mut(&chosen.node()?)?.pop()?;
-            Some((chosen, server))
-        };
-        // Open servers on a standby remain usable, even if new logins fail there.
-        let ways = [&BTreeSet::new(), &self.cut_off];
-        let (chosen, server) = ways.into_iter().find_map(|cut_off| {
-            (0..turns).find_map(|step| {
-                let turn = self.turn.wrapping_add(step);
-                idle_at(choose_route(&self.topology, routing, cut_off, turn))
-            })
-        })?;
-        self.turn = self.turn.wrapping_add(1);
-        self.servers.get_mut(&server)?.state = ServerState::Busy(client);
-        let stale_s = match chosen {
-            Route::ServeStale { lag_s, .. } => Some(lag_s),
-            Route::Serve(_) | Route::Hold => None,
-        };
-        Some(PoolAction::Grant {
-            client,
-            server,
-            stale_s,
-        })
     }
 }

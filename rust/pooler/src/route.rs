@@ -19,6 +19,8 @@ pub struct RouteOptions {
     pub seen: Lsn,
     /// The client accepts stale data while there is no primary.
     pub stale_ok: bool,
+    /// The client is a background worker, so others go before it (see `pool::workers`).
+    pub is_worker: bool,
 }
 
 impl RouteOptions {
@@ -117,6 +119,7 @@ mod tests {
         target: TargetRole::Primary,
         seen: Lsn(0),
         stale_ok: false,
+        is_worker: false,
     };
 
     fn standby_of(node: u32, lag_s: f64, replayed: u64) -> Standby {

@@ -44,6 +44,9 @@ pub struct Config {
     /// Whether servers load the proxy's library (see `server::library`).
     #[serde(default = "default_server_library")]
     pub server_library: bool,
+    /// A client is a background worker if the path of its cgroup begins with one of these.
+    #[serde(default)]
+    pub worker_cgroups: Vec<String>,
 }
 
 fn default_server_library() -> bool {

@@ -318,6 +318,7 @@ impl Relay {
             absent_s: None,
         });
         self.at.activity.on_waiting(now_s);
+        self.at.is_worker.set(self.routing.is_worker);
         let is_first = self.held_since_s.is_none();
         let since_s = *self.held_since_s.get_or_insert(now_s - self.was_held_s);
         let wait_s = since_s + self.hold_budget_s() - now_s;
@@ -418,7 +419,10 @@ impl Relay {
             self.pool.checkin(&self.shard, id, server);
             return self.end_session();
         }
-        self.pool.counts.on_waited(waited_s);
+        // Workers wait by design, and these waits raise alarms.
+        if !self.routing.is_worker {
+            self.pool.counts.on_waited(waited_s);
+        }
         self.shard.record_hold(waited_s, true);
         let is_usable = server.is_usable();
         if !is_usable && server.may_have_crashed() {

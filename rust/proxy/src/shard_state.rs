@@ -182,6 +182,8 @@ pub struct ClientStatus {
     pub activity: ActivityTimer,
     /// A cancel request has come for its current statement, which must not be replayed then.
     pub is_cancelled: Cell<bool>,
+    /// It last asked for a server as a background worker.
+    pub is_worker: Cell<bool>,
 }
 
 impl ClientStatus {

@@ -237,7 +237,8 @@ pub struct PoolStats {
     pub servers_login: usize,
     /// How long the first client in the queue has waited.
     pub oldest_wait_s: f64,
-    /// Like `oldest_wait_s`, and also for a client whose server is still being prepared.
+    /// Like `oldest_wait_s`, and also for a client whose server is still being prepared. A worker's
+    /// wait counts only while workers are stuck.
     pub longest_wait_s: f64,
     /// Clients whose statement has made no progress for `STALLED_S`.
     pub clients_stalled: usize,

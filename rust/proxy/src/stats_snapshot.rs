@@ -56,7 +56,13 @@ pub fn shard_stats(shard: &Rc<ShardState>) -> Stats {
         match entry.at.activity.state() {
             ClientState::Waiting => {
                 pool.clients_waiting += 1;
-                pool.longest_wait_s = pool.longest_wait_s.max(entry.at.activity.state_age_s(now_s));
+                let since_s = now_s - entry.at.activity.state_age_s(now_s);
+                let since_s = entry
+                    .pool
+                    .machine
+                    .borrow()
+                    .wait_counts_from_s(entry.at.is_worker.get(), since_s);
+                pool.longest_wait_s = pool.longest_wait_s.max(now_s - since_s);
                 if is_held {
                     holds.now += 1;
                     holds.longest_s = holds.longest_s.max(entry.at.activity.state_age_s(now_s));

@@ -215,3 +215,8 @@ def test_every_key_of_proxy_is_understood_by_the_data_path() -> None:
 def test_settings_that_can_not_be_read_are_said_with_their_place() -> None:
     with pytest.raises(ValueError, match="unknown field `hosts`"):
         native.check('{"listen": [], "nodes": {}, "hosts": 1}')
+
+
+def test_workers_and_runs_of_jobs_go_after_pages() -> None:
+    units = ["flightmode-worker-", "flightmode-finishing-", "flightmode-job@"]
+    assert settings()["worker_cgroups"] == [f"system.slice/system-flightmode_app.slice/{unit}" for unit in units]

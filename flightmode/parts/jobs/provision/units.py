@@ -29,7 +29,7 @@ from flightmode.store import codec
 
 RUNNER: Final = "flightmode-jobs.service"
 SOCKET_UNIT: Final = "flightmode-job.socket"
-SUPERVISOR: Final = "flightmode-job@.service"
+SUPERVISOR: Final = f"{app_paths.JOB_RUN_PREFIX}.service"
 SOCKET: Final = "/run/flightmode-job.sock"
 
 _PROGRAM: Final = f"exec {RELEASE_PYTHON} -I -m flightmode.daemon.jobs"

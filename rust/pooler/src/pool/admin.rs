@@ -86,7 +86,7 @@ impl Pool {
         self.limits = limits;
         let mut acts = Vec::new();
         for node in self.nodes_in_use() {
-            let mut surplus = self.count_on_node(node).saturating_sub(limits.size);
+            let mut surplus = self.count_on_node(node).saturating_sub(self.max_servers(node));
             let of_node = |idle: bool| {
                 self.find_servers(|server| {
                     server.node == node && !server.closing && matches!(server.state, ServerState::Idle) == idle
@@ -105,7 +105,7 @@ impl Pool {
                 }
             }
         }
-        self.serve_waiters(&mut acts);
+        self.serve_waiters(now_s, &mut acts);
         self.open_needed_servers(now_s, &mut acts);
         acts
     }
@@ -165,6 +165,7 @@ mod tests {
         target: TargetRole::Primary,
         seen: Lsn(0),
         stale_ok: false,
+        is_worker: false,
     };
 
     fn pool(size: usize) -> Pool {

@@ -30,7 +30,7 @@ impl Pool {
     /// Whether a new server could help this client. Also true if it has no node yet.
     pub(super) fn may_open_for(&self, routing: &RouteOptions) -> bool {
         let mut nodes = self.candidate_nodes(routing).peekable();
-        nodes.peek().is_none() || nodes.any(|node| self.count_on_node(node) < self.limits.size)
+        nodes.peek().is_none() || nodes.any(|node| self.count_on_node(node) < self.max_servers(node))
     }
 
     /// The nodes that may serve this client, in round-robin order.
@@ -42,13 +42,15 @@ impl Pool {
     /// How many servers the waiting clients could use on each node, including logins in progress.
     ///
     /// Clients that need the primary are only counted, because there may be thousands. Each other
-    /// client takes the first node that has room.
+    /// client takes the first node that has room. Workers count only as far as they may be served.
     fn demand_per_node(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, usize> {
         let mut needed = BTreeMap::new();
         let mut room: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.spare_capacity(*node))).collect();
         let waits = || self.queue.iter().filter(|one| !self.is_backing_off(one.client));
         if let Some(primary) = self.topology.serving_primary() {
-            let writers = waits().filter(|one| !one.routing.may_use_standby()).count();
+            let writers = || waits().filter(|one| !one.routing.may_use_standby());
+            let workers = writers().filter(|one| one.routing.is_worker).count();
+            let writers = writers().count() - workers.saturating_sub(self.room_for_workers(primary));
             let left = room.entry(primary).or_default();
             let taken = writers.min(*left);
             *left -= taken;
@@ -58,7 +60,10 @@ impl Pool {
             if room.values().all(|left| *left == 0) {
                 break;
             }
-            let has_room = |node: &NodeId| room.get(node).is_some_and(|left| *left > 0);
+            let has_room = |node: &NodeId| {
+                let is_allowed = || needed.get(node).copied().unwrap_or(0) < self.room_for_workers(*node);
+                room.get(node).is_some_and(|left| *left > 0) && (!one.routing.is_worker || is_allowed())
+            };
             if let Some(node) = self.candidate_nodes(&one.routing).find(has_room) {
                 *room.entry(node).or_default() -= 1;
                 *needed.entry(node).or_default() += 1;
@@ -72,14 +77,14 @@ impl Pool {
         if self.retry_at_s.contains_key(&node) {
             return 0;
         }
-        (self.limits.size + self.count_connecting(node)).saturating_sub(self.count_on_node(node))
+        (self.max_servers(node) + self.count_connecting(node)).saturating_sub(self.count_on_node(node))
     }
 
     fn start_logins(&mut self, node: NodeId, wanted: usize, logins: usize, now_s: f64, acts: &mut Vec<PoolAction>) {
         if self.retry_at_s.contains_key(&node) {
             return;
         }
-        let room = self.limits.size.saturating_sub(self.count_on_node(node));
+        let room = self.max_servers(node).saturating_sub(self.count_on_node(node));
         let room = room.min(self.limits.logins.saturating_sub(logins));
         let is_primary = self.topology.writable_node() == Some(node);
         for _ in 0..wanted.min(room) {
@@ -96,6 +101,7 @@ impl Pool {
                     cancels: 0,
                     closing: false,
                     idle_since_s: now_s,
+                    asked_s: now_s,
                 },
             );
             acts.push(PoolAction::Connect { server, node });

@@ -52,6 +52,6 @@ impl Pool {
         if let Some(suspect) = &mut self.suspect {
             suspect.rests_until_s = None;
         }
-        self.serve_waiters(acts);
+        self.serve_waiters(now_s, acts);
     }
 }

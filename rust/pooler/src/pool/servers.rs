@@ -115,6 +115,7 @@ impl Pool {
 
     pub(super) fn remove_server(&mut self, server: ServerId) -> Option<PooledServer> {
         let gone = self.servers.remove(&server)?;
+        self.workers.on_released(server);
         if let Some(count) = self.counts.get_mut(&gone.node) {
             *count -= 1;
         }

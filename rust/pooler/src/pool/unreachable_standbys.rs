@@ -4,7 +4,8 @@
 //! After a failed login, readers go to other nodes, or to the servers that are already open on that
 //! standby. The pool keeps retrying one login there, and no client waits for it.
 
-use super::{NodeId, Pool, PoolAction, Route, RouteOptions, ServerState, choose_route};
+use super::{NodeId, Pool, PoolAction, ServerState};
+use crate::route::{Route, RouteOptions, choose_route};
 
 impl Pool {
     /// The route for a client that comes `step` turns later.
@@ -17,7 +18,7 @@ impl Pool {
     pub(super) fn on_login_failed(&mut self, node: NodeId, now_s: f64, acts: &mut Vec<PoolAction>) {
         self.retry_at_s.insert(node, now_s + self.limits.retry_s);
         if self.topology.is_standby(node) && self.cut_off.insert(node) {
-            self.serve_waiters(acts);
+            self.serve_waiters(now_s, acts);
         }
     }
 

@@ -5,6 +5,7 @@ mod cut_off;
 mod parting;
 mod patience;
 mod promotion;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ const WRITER: RouteOptions = RouteOptions {
     target: TargetRole::Primary,
     seen: Lsn(0),
     stale_ok: false,
+    is_worker: false,
 };
 const READER: RouteOptions = RouteOptions {
     target: TargetRole::Standby { max_lag_s: 1.0 },
@@ -389,6 +391,7 @@ struct World {
     held: BTreeMap<ServerId, ClientId>,
     connecting: BTreeSet<ServerId>,
     waiting: Vec<ClientId>,
+    workers: BTreeSet<ClientId>,
 }
 
 impl World {
@@ -409,7 +412,12 @@ impl World {
                     assert_eq!(topology.serving_primary(), Some(node), "not the primary");
                     assert!(self.held.insert(server, client).is_none(), "two clients");
                     if let Some(at) = self.waiting.iter().position(|waits| *waits == client) {
-                        assert_eq!(at, 0, "{client:?} overtook {:?}", self.waiting);
+                        let is_alike = |other| self.workers.contains(other) == self.workers.contains(&client);
+                        assert!(
+                            !self.waiting[..at].iter().any(is_alike),
+                            "{client:?} overtook {:?}",
+                            self.waiting
+                        );
                         self.waiting.remove(at);
                     }
                 }
@@ -424,6 +432,13 @@ impl World {
         }
     }
 
+    fn count_held_by_workers(&self) -> usize {
+        self.held
+            .values()
+            .filter(|client| self.workers.contains(client))
+            .count()
+    }
+
     fn any_idle_on(&self, node: NodeId) -> bool {
         self.node_of
             .iter()
@@ -433,7 +448,9 @@ impl World {
 
 #[derive(Clone, Debug)]
 enum Event {
-    Checkout,
+    Checkout {
+        is_worker: bool,
+    },
     Checkin(usize),
     LoggedIn(usize),
     Closed(usize),
@@ -449,7 +466,7 @@ enum Event {
 
 fn any_event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        4 => Just(Event::Checkout),
+        4 => any::<bool>().prop_map(|is_worker| Event::Checkout { is_worker }),
         4 => (0usize..50).prop_map(Event::Checkin),
         4 => (0usize..50).prop_map(Event::LoggedIn),
         1 => (0usize..50).prop_map(Event::Closed),
@@ -475,15 +492,18 @@ proptest! {
         events in proptest::collection::vec(any_event(), 1..120),
         size in 1usize..4,
         warm in 0usize..3,
+        has_workers in any::<bool>(),
     ) {
         let mut pool = Pool::new(limits(size, warm.min(size)), Topology::default());
         let mut world = World::default();
         let (mut now_s, mut term, mut revision, mut next) = (0.0, 0, 0, 0);
         for event in events {
             let acts = match event {
-                Event::Checkout => {
+                Event::Checkout { is_worker } => {
                     next += 1;
-                    let acts = checkout(&mut pool, next, now_s);
+                    let routing = RouteOptions { is_worker: is_worker && has_workers, ..WRITER };
+                    world.workers.extend(routing.is_worker.then_some(ClientId(next)));
+                    let acts = pool.checkout(ClientId(next), routing, now_s, now_s + LATER);
                     if granted(&acts).is_empty() {
                         world.waiting.push(ClientId(next));
                     }
@@ -540,10 +560,12 @@ proptest! {
             prop_assert_eq!(pool.waiting_count(), world.waiting.len());
             for node in (0..3).map(NodeId) {
                 let open = world.node_of.values().filter(|on| **on == node).count();
-                prop_assert!(open <= size, "more than its size");
+                prop_assert!(open <= size + usize::from(has_workers), "more than its size");
             }
+            prop_assert!(world.count_held_by_workers() <= size, "workers hold the spare server");
             if let Some(primary) = pool.topology().serving_primary() {
-                let strands = !world.waiting.is_empty() && world.any_idle_on(primary);
+                let is_owed = |client| !world.workers.contains(client) || world.count_held_by_workers() == 0;
+                let strands = world.waiting.iter().any(is_owed) && world.any_idle_on(primary);
                 prop_assert!(!strands, "somebody waits beside an idle server");
                 let open = world.node_of.values().filter(|on| **on == primary).count();
                 let hopeless = !world.waiting.is_empty() && open == 0

@@ -21,6 +21,7 @@ use crate::liveness::has_hung_up;
 use crate::login::LoggedInClient;
 use crate::prepared::ClientStatements;
 use crate::shard_state::{ClientDetails, ClientEntry, ClientStatus, ServerPool, ShardState};
+use crate::worker_cgroups::is_worker;
 
 /// Creates the relay of a client that is already counted, with its id and its cancel key's secret.
 pub fn create_relay(
@@ -45,7 +46,8 @@ pub fn create_relay(
     shard.clients.borrow_mut().insert(id, Box::new(entry));
     let mode = release_mode(&pool);
     let on_gap = parse_gap_policy(&guest.settings);
-    let (routing, settings) = split_route_options(guest.settings);
+    let (mut routing, settings) = split_route_options(guest.settings);
+    routing.is_worker = is_worker(&guest.stream, &config.worker_cgroups);
     let settings = pool.starts.intern(&Rc::new(settings));
     let source = ClientReader::new(guest.unread, config.limits.max_message);
     Relay {
@@ -116,6 +118,7 @@ fn split_route_options(settings: Vec<(Vec<u8>, Vec<u8>)>) -> (RouteOptions, Sett
         target: TargetRole::Primary,
         seen: Lsn(0),
         stale_ok: false,
+        is_worker: false,
     };
     let mut lag_s = 10.0;
     let mut on_standby = false;

@@ -120,6 +120,8 @@ struct SavedClient {
     max_lag_s: Option<f64>,
     seen: u64,
     stale_ok: bool,
+    /// Its cgroup may be gone by now, or its socket may have stayed with the old process.
+    is_worker: bool,
     /// See `relay::GapPolicy`.
     warns_of_gaps: bool,
     named: Vec<SavedStatement>,
@@ -195,6 +197,7 @@ impl Relay {
             },
             seen: self.routing.seen.0,
             stale_ok: self.routing.stale_ok,
+            is_worker: self.routing.is_worker,
             warns_of_gaps: self.on_gap == GapPolicy::Warn,
             named: named.into_iter().map(save_statement).collect(),
             unnamed: self.statements.unnamed_parse().map(<[u8]>::to_vec),
@@ -387,6 +390,7 @@ impl UnpackedClient {
                 .map_or(TargetRole::Primary, |max_lag_s| TargetRole::Standby { max_lag_s }),
             seen: Lsn(state.seen),
             stale_ok: state.stale_ok,
+            is_worker: state.is_worker || relay.routing.is_worker,
         };
         if state.warns_of_gaps {
             relay.on_gap = GapPolicy::Warn;

@@ -141,7 +141,8 @@ impl ServerPool {
         routing: flightmode_pooler::route::RouteOptions,
         wait_s: f64,
     ) -> Option<GrantedServer> {
-        let granted = self.machine.borrow_mut().grant_server(client, &routing);
+        let now_s = shard.now_s();
+        let granted = self.machine.borrow_mut().grant_server(client, &routing, now_s);
         if let Some(PoolAction::Grant {
             server: id, stale_s, ..
         }) = granted
@@ -152,7 +153,6 @@ impl ServerPool {
             };
             return Some(GrantedServer { id, server, stale_s });
         }
-        let now_s = shard.now_s();
         let until_s = now_s + wait_s;
         self.waiting.borrow_mut().insert(client, events.clone());
         let acts = self
@@ -425,6 +425,7 @@ mod tests {
         target: Where::Primary,
         seen: Lsn(0),
         stale_ok: false,
+        is_worker: false,
     };
 
     /// A shard without listening sockets, and one of its pools.

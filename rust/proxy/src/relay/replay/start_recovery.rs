@@ -178,6 +178,8 @@ pub fn spawn_recovery(relay: &mut Relay, unit: Box<InterruptedUnit>) {
         client: relay.id,
         routing: RouteOptions {
             stale_ok: false,
+            // Pages may be waiting for the locks of its lost backend.
+            is_worker: false,
             ..relay.routing
         },
         at: Rc::clone(&relay.at),

@@ -1,0 +1,199 @@
+//! Lets pages go before background workers. Every client that is not known as a worker is a page.
+//!
+//! Rules
+//! - Workers may hold the pool's whole size. The pool then has *spare* servers beyond that, which
+//!   only pages cause to be opened. A share of the size would slow workers on a site without pages,
+//!   and could deadlock tasks that need two connections.
+//! - A free server goes to a waiting page first.
+//! - While pages take much longer than usual, the number of the workers' servers is halved again
+//!   and again. It grows by one while they don't. If pages stay slow beside a single worker, the
+//!   workers are not the cause, and that duration becomes the usual one.
+//! - Workers always have one *lane*, which goes before pages and ignores that limit. It is free
+//!   again when its server is checked in, or after a while: that worker may be waiting for
+//!   another one.
+//! - A worker's wait for a busy server counts only from the last grant to any worker, and not while
+//!   the limit holds it back.
+
+use std::collections::BTreeMap;
+
+use super::{NodeId, Pool, ServerId};
+
+/// A pool has one spare server for this many of its size, rounded up.
+const SIZE_PER_SPARE: usize = 10;
+/// The lane is free again after this long for each server that workers hold. A fixed time would let
+/// long statements pile up.
+const LANE_S: f64 = 2.0;
+/// Pages are judged by the mean of a window. It lasts at least this long, and has either enough
+/// transactions or enough of their time.
+const WINDOW_S: f64 = 0.5;
+const WINDOW_TRANSACTIONS: u32 = 20;
+const WINDOW_TOTAL_S: f64 = 2.0;
+/// A longer transaction counts as this long, so that one report or session can't decide.
+const LONGEST_SAMPLE_S: f64 = 1.0;
+/// Pages are slow if their mean exceeds the usual one by this factor, plus the margin.
+const SLOW_FACTOR: f64 = 3.0;
+const SLOW_MARGIN_S: f64 = 0.005;
+/// The most that counts as usual if workers have been busy since the pool's start.
+const ASSUMED_USUAL_S: f64 = 0.02;
+/// After this long at a limit of one, the workers' remaining servers are not the cause either.
+const DRAINED_AFTER_S: f64 = 300.0;
+/// The limit is lifted when no window has ended for this long.
+const NO_PAGES_S: f64 = 10.0;
+
+/// The pages' transactions since the last verdict.
+#[derive(Debug, Default)]
+struct PageWindow {
+    since_s: f64,
+    transactions: u32,
+    total_s: f64,
+    /// The most servers that workers have held at once.
+    worker_peak: usize,
+}
+
+/// How many servers workers may hold while pages are slow, and since when.
+#[derive(Clone, Copy, Debug)]
+struct WorkerLimit {
+    servers: usize,
+    since_s: f64,
+}
+
+/// The servers that workers hold, and how many they may hold.
+#[derive(Debug, Default)]
+pub(super) struct WorkerShare {
+    held: BTreeMap<ServerId, NodeId>,
+    /// The server in the lane, and when the lane is free again at the latest.
+    lane: Option<(ServerId, f64)>,
+    waits_count_from_s: Option<f64>,
+    limit: Option<WorkerLimit>,
+    window: PageWindow,
+    usual_s: Option<f64>,
+    was_slow: bool,
+    previous_peak: usize,
+}
+
+impl WorkerShare {
+    pub(super) fn is_lane_free(&self) -> bool {
+        self.lane.is_none()
+    }
+
+    pub(super) fn holds_servers(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// How many more servers the limit and the lane allow.
+    pub(super) fn room(&self) -> usize {
+        let most = self.limit.map_or(usize::MAX, |limit| limit.servers);
+        let below_limit = most.saturating_sub(self.held.len());
+        below_limit.max(usize::from(self.is_lane_free()))
+    }
+
+    pub(super) fn wait_counts_from_s(&self, is_worker: bool, since_s: f64) -> f64 {
+        let from_s = self.waits_count_from_s.filter(|_| is_worker);
+        from_s.map_or(since_s, |at_s| at_s.max(since_s))
+    }
+
+    fn count_held_on(&self, node: NodeId) -> usize {
+        self.held.values().filter(|held_on| **held_on == node).count()
+    }
+
+    /// Notes a grant to a worker, who must get the next one before `timeout_s` are over.
+    pub(super) fn on_granted(&mut self, server: ServerId, node: NodeId, now_s: f64, timeout_s: f64) {
+        self.held.insert(server, node);
+        let lane_s = (LANE_S * self.held.len() as f64).min(timeout_s / 2.0);
+        self.lane.get_or_insert((server, now_s + lane_s));
+        self.waits_count_from_s = Some(now_s);
+        self.window.worker_peak = self.window.worker_peak.max(self.held.len());
+    }
+
+    /// Notes that a server is free or gone. Returns whether a worker held it.
+    pub(super) fn on_released(&mut self, server: ServerId) -> bool {
+        self.lane.take_if(|(in_lane, _)| *in_lane == server);
+        self.held.remove(&server).is_some()
+    }
+
+    /// Notes that a page has returned the server for which it asked at `asked_s`.
+    pub(super) fn on_page_done(&mut self, asked_s: f64, now_s: f64, size: usize) {
+        let window = &mut self.window;
+        window.transactions += 1;
+        window.total_s += (now_s - asked_s).min(LONGEST_SAMPLE_S);
+        let has_enough = window.transactions >= WINDOW_TRANSACTIONS || window.total_s >= WINDOW_TOTAL_S;
+        if !has_enough || now_s < window.since_s + WINDOW_S {
+            return;
+        }
+        let mean_s = window.total_s / f64::from(window.transactions);
+        let worker_peak = window.worker_peak;
+        self.window = PageWindow {
+            since_s: now_s,
+            worker_peak: self.held.len(),
+            ..PageWindow::default()
+        };
+        let is_drained = |limit: WorkerLimit| limit.servers == 1 && now_s >= limit.since_s + DRAINED_AFTER_S;
+        // The first pages after a flood have waited in it.
+        let previous_peak = std::mem::replace(&mut self.previous_peak, worker_peak);
+        let may_blame_workers = worker_peak.max(previous_peak) > 1 && !self.limit.is_some_and(is_drained);
+        let is_slow = self.judge_pages(mean_s, may_blame_workers);
+        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
+        let before = self.limit.map_or(usize::MAX, |limit| limit.servers);
+        let servers = match (is_slow, was_slow && may_blame_workers && worker_peak > 1) {
+            (true, true) => (before.min(worker_peak) / 2).max(1),
+            (true, false) => before,
+            (false, _) => before.saturating_add(1),
+        };
+        if servers != before {
+            let since_s = now_s;
+            self.limit = (servers < size).then_some(WorkerLimit { servers, since_s });
+        }
+    }
+
+    /// Returns whether pages are slow, and learns their usual duration. That rises only if workers
+    /// can't be the cause, or it would follow a flood that grows slowly. It rises by about a quarter at most,
+    /// so that a failover does not become usual.
+    fn judge_pages(&mut self, mean_s: f64, may_blame_workers: bool) -> bool {
+        let (most_s, weight) = match (may_blame_workers, self.usual_s) {
+            (true, usual_s) => (usual_s.unwrap_or(ASSUMED_USUAL_S), 0.05),
+            (false, usual_s) => (
+                usual_s.map_or(f64::INFINITY, |usual_s| 2.0 * usual_s + SLOW_MARGIN_S),
+                0.25,
+            ),
+        };
+        let sample_s = mean_s.min(most_s);
+        let usual_s = self.usual_s.get_or_insert(sample_s);
+        *usual_s += weight * (sample_s - *usual_s);
+        mean_s > SLOW_FACTOR * *usual_s + SLOW_MARGIN_S
+    }
+
+    pub(super) fn tick(&mut self, now_s: f64, size: usize) {
+        if self.limit.is_some() && self.held.len() < size {
+            self.waits_count_from_s = Some(now_s);
+        }
+        self.lane.take_if(|(_, until_s)| now_s >= *until_s);
+        if now_s >= self.window.since_s + NO_PAGES_S {
+            self.limit = None;
+        }
+    }
+
+    pub(super) fn next_tick_s(&self) -> Option<f64> {
+        let lifted_s = self.limit.map(|_| self.window.since_s + NO_PAGES_S);
+        let lane_s = self.lane.map(|(_, until_s)| until_s);
+        lifted_s.into_iter().chain(lane_s).reduce(f64::min)
+    }
+}
+
+impl Pool {
+    /// How many more servers workers may get on this node.
+    pub(super) fn room_for_workers(&self, node: NodeId) -> usize {
+        let below_size = self.limits.size.saturating_sub(self.workers.count_held_on(node));
+        below_size.min(self.workers.room())
+    }
+
+    /// How many servers the node may have, including the spare ones.
+    pub(super) fn max_servers(&self, node: NodeId) -> usize {
+        let size = self.limits.size;
+        size.max(self.workers.count_held_on(node).min(size) + size.div_ceil(SIZE_PER_SPARE))
+    }
+
+    /// From when a client's wait counts, for its timeout and for alarms.
+    pub fn wait_counts_from_s(&self, is_worker: bool, since_s: f64) -> f64 {
+        self.workers.wait_counts_from_s(is_worker, since_s)
+    }
+}
