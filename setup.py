@@ -72,6 +72,7 @@ def compiled() -> list[RustExtension]:
         RustBin("flightmode-fence", "rust/fence/Cargo.toml", **options),
         RustBin("flightmode-wal", "rust/wal/Cargo.toml", **options),
         RustBin("flightmode-scheduler", "rust/scheduler/Cargo.toml", **options),
+        RustBin("flightmode-cache-relay", "rust/cache/Cargo.toml", **options),
         RustExtension("flightmode._native", "rust/py/Cargo.toml", debug=False, args=arguments),
     ]
 

@@ -242,7 +242,7 @@ build_wanted() {
 
 build_is_stale() { # build_is_stale [PROFILE]: any build will do, or it has to be of that profile
     local sources profile program
-    for program in "$VENV"/bin/flightmode-{fence,wal,scheduler}; do [ -x "$program" ] || return 0; done
+    for program in "$VENV"/bin/flightmode-{fence,wal,scheduler,cache-relay}; do [ -x "$program" ] || return 0; done
     [ -n "$(compgen -G "$ROOT/flightmode/_native*.so")" ] || return 0
     read -r sources profile < <(tr '\n' ' ' 2>/dev/null <"$STAMPS/build") || true
     [ "$(build_wanted)" != "$sources" ] || [ "${1:-$profile}" != "$profile" ]

@@ -41,7 +41,7 @@ def _cache_path(cluster: DemoCluster, node: str, text: str) -> str:
 
 
 def _write_cache_files(cluster: DemoCluster, config: Config, home: Path, node: str) -> None:
-    for each in ("etc/tls", "var", "run", "run-proxy"):
+    for each in ("etc/tls", "var", "run"):
         (home / node / each).mkdir(parents=True)
     bundle = HostBundle({}, cache=read_cache_credentials(config, cluster.directory, node))
     for file in build_desired_host(config, node, bundle).files:
@@ -62,8 +62,8 @@ async def start_cache(cluster: DemoCluster, stack: AsyncExitStack, table: str) -
             process = await lab.spawn(name, argv, log=home / f"{name}.log")
             stack.push_async_callback(_kill_redis, process)
             pids[what] = process.pid
-    argv = ["haproxy", "-W", "-f", f"{directory}/{cache.PROXY_CONF}"]
-    return pids | {"HAProxy of the cache": (await lab.spawn(APP, argv, log=home / "haproxy.log")).pid}
+    argv = [f"{Path(sys.executable).parent}/{cache.RELAY_PROGRAM}", directory]
+    return pids | {"the cache's relay": (await lab.spawn(APP, argv, log=home / "relay.log")).pid}
 
 
 async def _kill_redis(process: asyncio.subprocess.Process) -> None:

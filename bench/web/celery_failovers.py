@@ -2,7 +2,7 @@
 
     sudo ./dev bench celery_failovers [--rounds 20]
 
-Real Redis, Sentinels and HAProxy in namespaces.  The workers run on the witness, which stays up.  Odd rounds cut
+Real Redis, Sentinels and relays in namespaces.  The workers run on the witness, which stays up.  Odd rounds cut
 the primary's power, and even rounds are planned hand-overs.  Each version runs with the manual's settings and with
 Celery's defaults.  A worker that exits is started again, as by systemd.  One that stalls is killed.
 """
@@ -22,7 +22,6 @@ import psutil
 from bench.harness import clean_exit
 from bench.web import web_site
 from flightmode.demo.lab.namespace_lab import NamespaceLab
-from flightmode.model.app import cache
 from flightmode.parts.cache.provision.credentials import queue_url
 from tests.integration.cache_setup import NODES, Machines
 from tests.integration.old_libraries_setup import install_old_libraries
@@ -102,9 +101,7 @@ class Worker:
 
 async def _start_clients(machines: Machines, workers: list[Worker]) -> None:
     """Give the witness a local address of the cache, and a producer of two tasks a second for each worker."""
-    text = await asyncio.to_thread(Path(machines.path("ams", f"{cache.DIRECTORY}/{cache.PROXY_CONF}")).read_text)
-    (machines.home / "proxy.cfg").write_text(text.replace(".sock ", "-wit.sock "))
-    await machines.spawn("wit", "haproxy", "-f", str(machines.home / "proxy.cfg"))
+    await machines.start_second_relay("wit", machines.config.cache.port)
     urls = machines.home / "urls"
     urls.write_text(" ".join(worker.url for worker in workers))
     await machines.spawn("wit", "sh", "-c", f'exec "$0" -c "$1" < {urls}', sys.executable, PRODUCER)

@@ -19,7 +19,7 @@ EvictionPolicy = Literal[
 
 
 class CacheTable(Section):
-    """A cache that fails over. A failover can lose its last writes."""
+    """A cache that fails over. A failover can lose its last cached values, but no acknowledged task."""
 
     memory_mb: int | None = Field(
         default=None,

@@ -18,6 +18,7 @@ The smaller processes, and what happens when one dies:
     the release runner       The deploy continues without that machine, or is given up.
     a migration's guard      PostgreSQL rolls the open transaction back, and the deploy fails.
     a drill's fault runner   systemd undoes the fault at once.  The kernel ends a partition on time in any case.
+    flightmode-cache-relay   systemd restarts it.  Meanwhile this machine's clients can't reach the cache.
     flightmode-scheduler     systemd restarts it.  Meanwhile HAProxy sends requests straight to the application.
     flightmode-wal           systemd restarts it.  Commits that wait for the witness continue after a second.
 """

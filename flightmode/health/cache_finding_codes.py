@@ -39,7 +39,7 @@ class CacheFilling(Shortfall):
 
 
 class CacheFull(Shortfall):
-    """The cache is nearly full of keys that may not be evicted. At its limit it refuses tasks."""
+    """The cache is nearly full of keys that may not be evicted. At 93 % it refuses new tasks."""
 
     code = "FM857"
     hint = "flightmode explain FM857"

@@ -257,9 +257,9 @@ def _plan_file_writes(wanted: DesiredHost, facts: HostFacts) -> list[ProvisionSt
 def _needs_new_release(step: ProvisionStep, facts: HostFacts, release: str) -> bool:
     """Whether the step writes a file that the host's older release must never start with.
 
-    That release may refuse a key of flightmode.toml, and evicts from the cache by other rules.
+    That release may refuse a key of flightmode.toml, evict from the cache by other rules, and lack the cache's relay.
     """
-    paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
+    paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}", f"{UNITS}/{cache.PROXY}"}
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 

@@ -230,8 +230,8 @@ async def test_small_machines_behind_nat_back_up_rehearse_and_fail_over() -> Non
 async def test_machines_with_only_ipv6_fail_over() -> None:
     with founder() as me:
         # The lab reaches Debian's packages only over IPv4.
-        install = "systemctl mask redis-server haproxy; apt-get -q update && apt-get -qy install "
-        install += "--no-install-recommends redis-server haproxy"
+        install = "systemctl mask redis-server; apt-get -q update && apt-get -qy install "
+        install += "--no-install-recommends redis-server"
         await asyncio.gather(*(asyncio.to_thread(me.hosts.ssh, n, install) for n in MACHINES))
         copy_library(me.hosts)
         providers.add_entrance_for_ipv6(me.hosts.entrance)

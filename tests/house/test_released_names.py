@@ -27,7 +27,7 @@ PROBED = {
 }
 """Each path, with the words that 0.3.0 and ce759504 search in it.  Otherwise they take this release for older."""
 STARTED = (
-    "daemon.api daemon.cache daemon.cache_proxy daemon.entry daemon.etcd_guard daemon.fault_runner "
+    "daemon.api daemon.cache daemon.entry daemon.etcd_guard daemon.fault_runner "
     "daemon.import_worker daemon.jobs daemon.major_trial daemon.passphrase_worker daemon.release_runner "
     "daemon.staging_cache daemon.staging_job daemon.staging_runner daemon.stall_guard daemon.trial_start "
     "daemon.withdraw process.send_files"

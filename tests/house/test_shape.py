@@ -34,7 +34,6 @@ ENTRY_POINTS = (
     "flightmode.daemon.cache",
     "flightmode.daemon.cache_evictor",
     "flightmode.daemon.etcd_guard",
-    "flightmode.daemon.cache_proxy",
     "flightmode.daemon.stall_guard",
     "flightmode.daemon.withdraw",
     "flightmode.daemon.agent",

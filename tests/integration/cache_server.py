@@ -1,8 +1,10 @@
-"""One real Redis on loopback, started from the files that `provision` writes."""
+"""Real Redis on loopback, started from the files that `provision` writes: one server, or a whole cache."""
 
+import os
 import subprocess
+import sysconfig
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,15 +13,17 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from bench.harness.ports import free_port
-from flightmode.config import parse_config
+from flightmode.config import Config, parse_config
 from flightmode.model.app import cache
 from flightmode.parts.cache.local_node import LocalCacheNode
-from flightmode.parts.cache.provision.credentials import account_password, read_cache_credentials
+from flightmode.parts.cache.provision.credentials import account_password, queue_url, read_cache_credentials
 from flightmode.pki import CertificateAuthority
 from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
 from tests.wait import WAIT_S, until_blocking
 
+RELAY = os.environ.get("FLIGHTMODE_TEST_RELAY", f"{sysconfig.get_path('scripts')}/{cache.RELAY_PROGRAM}")
+"""Set the variable to try another build."""
 _TOML = """[cluster]
 name = "main"
 [nodes.ams]
@@ -52,18 +56,21 @@ class CacheServer:
         return redis.Redis.from_url(self.build_url(database, account), retry=Retry(NoBackoff(), 0))
 
 
+def _write_files(config: Config, home: Path, node: str, directory: Path) -> None:
+    (directory / "tls").mkdir(parents=True)
+    bundle = HostBundle({}, cache=read_cache_credentials(config, home, node))
+    for file in build_desired_host(config, node, bundle).files:
+        if file.path.startswith(cache.DIRECTORY):
+            text = file.content.decode().replace(cache.DIRECTORY, str(directory))
+            Path(file.path.replace(cache.DIRECTORY, str(directory))).write_text(text)
+
+
 @contextmanager
 def run_cache_server(home: Path, settings: str = "") -> Iterator[CacheServer]:
     """Run the server.  `settings` are more lines of [cache]."""
     config = parse_config(f"{_TOML}server_port = {free_port()}\n{settings}")
     CertificateAuthority.create("main").save(home / "ca")
-    (home / "tls").mkdir()
-    for file in build_desired_host(
-        config, "ams", HostBundle({}, cache=read_cache_credentials(config, home, "ams"))
-    ).files:
-        if file.path.startswith(cache.DIRECTORY):
-            text = file.content.decode().replace(cache.DIRECTORY, str(home))
-            Path(file.path.replace(cache.DIRECTORY, str(home))).write_text(text)
+    _write_files(config, home, "ams", home)
     argv = ["redis-server", str(home / cache.SERVER_CONF), "--unixsocket", f"{home}/s"]
     process = subprocess.Popen(argv, cwd=home, stdout=subprocess.DEVNULL)
     try:
@@ -74,3 +81,55 @@ def run_cache_server(home: Path, settings: str = "") -> Iterator[CacheServer]:
     finally:
         process.kill()
         process.wait(WAIT_S)
+
+
+@dataclass(frozen=True)
+class RelayedCache:
+    """The primary on ams, the replica on fra, three Sentinels, and the relay of ams.  There is no evictor."""
+
+    config: Config
+    home: Path
+    replica: subprocess.Popen[bytes]
+
+    @property
+    def url(self) -> str:
+        return queue_url(self.config, self.home)
+
+    def connect(self, protocol: int = 2, **options: object) -> redis.Redis:
+        """Connect to `QUEUE_URL`."""
+        options = {"retry": Retry(NoBackoff(), 0), "socket_timeout": WAIT_S, **options}
+        return redis.Redis.from_url(self.url, protocol=protocol, **options)
+
+    def connect_directly(self, node: str) -> redis.Redis:
+        """Connect to the queue's database on a server, with all rights."""
+        login = f"{cache.NODE}:{account_password(self.home, cache.NODE)}"
+        return redis.Redis.from_url(f"unix://{login}@{self.home}/{node}/s?db={cache.QUEUE_DATABASE}", protocol=2)
+
+
+@contextmanager
+def run_relayed_cache(home: Path) -> Iterator[RelayedCache]:
+    ports = "".join(f"{key} = {free_port()}\n" for key in ("port", "server_port", "sentinel_port"))
+    config = parse_config(_TOML + ports)
+    primary = ("127.0.0.1", str(config.cache.server_port))
+    CertificateAuthority.create("main").save(home / "ca")
+    with ExitStack() as stack:
+
+        def start(node: str, *argv: str) -> subprocess.Popen[bytes]:
+            process = stack.enter_context(subprocess.Popen(argv, cwd=home / node, stdout=subprocess.DEVNULL))
+            stack.callback(process.kill)
+            return process
+
+        for node in config.nodes:
+            _write_files(config, home, node, home / node)
+            sentinel = home / node / cache.SENTINEL_CONF
+            text = sentinel.read_text().replace(cache.STATE_DIR, ".")
+            sentinel.write_text(f"{text}sentinel monitor {cache.GROUP} {' '.join(primary)} 2\n")
+        server = ("redis-server", cache.SERVER_CONF, "--unixsocket", "s")
+        start("ams", *server)
+        relayed = RelayedCache(config, home, start("fra", *server, "--replicaof", *primary))
+        for node in config.nodes:
+            start(node, "redis-server", cache.SENTINEL_CONF, "--sentinel")
+        start("ams", RELAY, ".")
+        with relayed.connect() as client:
+            until_blocking(lambda: client.set("a", 1) and client.wait(1, 100), "a replica", not_yet=redis.RedisError)
+        yield relayed

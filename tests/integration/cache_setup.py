@@ -1,9 +1,11 @@
 """The setup that `test_cache.py` shares with other tests."""
 
 import asyncio
+import json
+import shutil
 import sys
 from collections.abc import AsyncIterator
-from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -26,11 +28,12 @@ from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority
 from flightmode.provision.desired.desired_state import HostBundle
 from flightmode.provision.desired_with_parts import build_desired_host
+from tests.integration.cache_server import RELAY
 from tests.wait import until
 
 NODES = ("ams", "fra", "wit")
 # Passes the application's connections from a socket file to the local address of its machine.
-RELAY = """
+FORWARDER = """
 import asyncio, contextlib, sys
 async def copy(reader, writer):
     with contextlib.closing(writer), contextlib.suppress(OSError):
@@ -70,7 +73,7 @@ class Machines:
     def install(self, name: str, but: str = "") -> None:
         """Write the files that have changed, except the one with the name `but`."""
         bundle = HostBundle({}, cache=read_cache_credentials(self.config, self.home, name))
-        for each in ("etc/tls", "var", "run", "run-proxy"):
+        for each in ("etc/tls", "var", "run"):
             (self.lab.scratch_dir / name / each).mkdir(parents=True, exist_ok=True)
         for file in build_desired_host(self.config, name, bundle).files:
             if file.path.startswith(names.DIRECTORY):
@@ -97,16 +100,11 @@ class Machines:
         self.sentinels[name] = await self.verb(name, "sentinel")
         if name != "wit":
             self.servers[name] = await self.verb(name, "server")
-            await self.proxy(name)
+            await self.start_relay(name)
 
-    async def proxy(self, name: str) -> None:
-        await self.spawn(name, "haproxy", "-f", self.path(name, f"{names.DIRECTORY}/proxy.cfg"))
-        await self.spawn(name, sys.executable, "-c", RELAY, f"{self.lab.scratch_dir}/{name}.sock")
-
-    async def reload_proxy(self, name: str) -> int:
-        rooms = (self.path(name, each) for each in (names.DIRECTORY, names.PROXY_RUN_DIR))
-        module = "flightmode.daemon.cache_proxy"
-        return await (await self.spawn(name, sys.executable, "-m", module, *rooms)).wait()
+    async def start_relay(self, name: str) -> None:
+        await self.spawn(name, RELAY, self.path(name, names.DIRECTORY))
+        await self.spawn(name, sys.executable, "-c", FORWARDER, f"{self.lab.scratch_dir}/{name}.sock")
 
     async def renew_in_turn(self, but: str = "") -> None:
         """Take the steps of `provision` for new secrets."""
@@ -118,26 +116,23 @@ class Machines:
             await self.sentinels[name].wait()
             self.sentinels[name] = await self.verb(name, "sentinel")
             await self.is_whole("ams")
-            if name != "wit" and not but:
-                assert await self.reload_proxy(name) == 0
-            for each in ("ams", "fra"):
-                await until(partial(self.count_votes, each), "all Sentinels count", equals=3)
+            await until(partial(self.count_relays, name), "the relays ask the new Sentinel", equals=2)
 
-    async def count_votes(self, name: str) -> int:
-        """Count the Sentinels that have passed the last check of that machine's proxy."""
-        admin = self.path(name, f"{names.PROXY_RUN_DIR}/{names.PROXY_ADMIN}")
-        reader, writer = await asyncio.open_unix_connection(admin)
-        with closing(writer):
-            writer.write(b"show stat -1 4 -1\n")
-            rows = (await reader.read()).decode().splitlines()
-        return sum(each.startswith("named_ams,") and ",UP," in each for each in rows)
+    async def count_relays(self, name: str) -> int:
+        """Count the relays that are connected to that node's Sentinel."""
+        steerer = replace(
+            LocalCacheNode(Path(self.path(name, names.DIRECTORY))).build_client(names.STEERER), account="default"
+        )
+        (clients,) = await steerer.send_commands(self.host[name], self.config.cache.sentinel_port, "CLIENT LIST")
+        return clients.count(f"cmd=sentinel|get-master-addr-by-name user={names.WATCHER}")
 
-    def second_proxy(self, name: str, port: int) -> str:
-        """Write the proxy's file with another port and socket, and return its path."""
-        first = Path(self.path(name, f"{names.DIRECTORY}/proxy.cfg"))
-        text = first.read_text().replace(":6379", f":{port}").replace("votes.sock", "second.sock")
-        first.with_name("second.cfg").write_text(text)
-        return str(first.with_name("second.cfg"))
+    async def start_second_relay(self, name: str, port: int) -> None:
+        """Start a relay with the files of ams on that machine."""
+        directory = self.lab.scratch_dir / f"second-relay-{name}"
+        await asyncio.to_thread(shutil.copytree, self.path("ams", names.DIRECTORY), directory)
+        settings = directory / names.RELAY_SETTINGS
+        settings.write_text(json.dumps(json.loads(settings.read_text()) | {"port": port}))
+        await self.spawn(name, RELAY, str(directory))
 
     def application(self, name: str) -> redis.Redis:
         secret = redis.connection.parse_url(cache_url(self.config, self.home))["password"]

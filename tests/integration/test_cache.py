@@ -1,4 +1,4 @@
-"""Real Redis, Sentinel and HAProxy in network namespaces, on the files that `provision` writes."""
+"""Real Redis, Sentinel and relays in network namespaces, on the files that `provision` writes."""
 
 import asyncio
 import sys
@@ -16,7 +16,6 @@ from flightmode.operations.credentials.new_authority import forget_old_authoriti
 from flightmode.parts.cache.provision.credentials import (
     account_password,
     issue_cache_certificates,
-    read_cache_credentials,
 )
 from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import BEFORE, CertificateAuthority, write_private, write_public
@@ -30,7 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.hosts, pytest.mark.timeout(300)]
 
 @dataclass
 class Writer:
-    """An application that writes all the time, and has no time-out of its own."""
+    """An application that queues tasks all the time, and has no time-out of its own."""
 
     cache: redis.Redis
     key: str
@@ -41,12 +40,12 @@ class Writer:
     async def run(self) -> None:
         for number in range(10**9):
             try:
-                await self.cache.sadd(self.key, number)
+                await self.cache.rpush(self.key, number)
                 self.acknowledged.append((time.monotonic(), number))
             except redis.ConnectionError:
                 await asyncio.sleep(0.03)
             except redis.ReadOnlyError:
-                # The old primary can be back as a replica before the proxy's next check.
+                # The old primary can be back as a replica before the relay's next check.
                 self.refused += 1
             await asyncio.sleep(0.02)
 
@@ -56,9 +55,9 @@ class Writer:
         await until(lambda: len(self.acknowledged) > count + 1, f"{self.key} writes")
         return self.acknowledged[count + 1][0]
 
-    async def lost(self, since_s: float) -> set[int]:
-        numbers = {number for at_s, number in self.acknowledged if at_s > since_s}
-        return numbers - {int(each) for each in await self.cache.smembers(self.key)}
+    async def lost(self) -> set[int]:
+        numbers = {number for _, number in self.acknowledged}
+        return numbers - {int(each) for each in await self.cache.lrange(self.key, 0, -1)}
 
     def longest_gap_s(self, since_s: float) -> float:
         times = [since_s, *(at_s for at_s, _ in self.acknowledged if at_s > since_s)]
@@ -93,7 +92,7 @@ async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     await machines.is_whole("fra")
     await writers["ams"].writes()
     # A write to the old primary would be missing on the new one.
-    assert [await each.lost(lost_s) for each in writers.values()] == [set(), set()]
+    assert [await each.lost() for each in writers.values()] == [set(), set()]
     without_s = writers["fra"].longest_gap_s(lost_s)
 
     # A planned stop loses nothing.
@@ -103,7 +102,7 @@ async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     await machines.servers["fra"].wait()
     machines.servers["fra"] = await machines.verb("fra", "server")
     await machines.is_whole("ams")
-    assert [await each.lost(lost_s) for each in writers.values()] == [set(), set()]
+    assert [await each.lost() for each in writers.values()] == [set(), set()]
     planned_s = writers["fra"].longest_gap_s(stopped_s)
 
     # The primary is back before the Sentinels miss it, and has lost its disk.
@@ -114,7 +113,7 @@ async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     await machines.verb("ams", "server")
     await machines.is_whole("fra")
     await writers["fra"].writes()
-    assert await writers["fra"].cache.sismember("fra", writers["fra"].acknowledged[0][1])
+    assert await writers["fra"].lost() == set()
     with capsys.disabled():
         print(f"\nwithout a cache: {without_s:.1f} s after a power loss, {planned_s:.1f} s planned")
         print(f"writes that a replica refused: {sum(each.refused for each in writers.values())}")
@@ -126,13 +125,15 @@ async def test_a_planned_stop_waits_for_a_replica_that_lags(machines: Machines, 
         chain input {{ type filter hook input priority -1; ip saddr @primary tcp sport 6380 drop; }}
     }}"""
     assert await (await machines.spawn("fra", "nft", stall)).wait() == 0
-    await writers["ams"].writes()
+    async with machines.application("ams") as cache:
+        await cache.set("unreplicated", 1)
     assert await machines.client().read_offset(machines.host["fra"], follows="") is None
     assert await (await machines.verb("ams", "hand-over")).wait() == 0
     machines.servers["ams"].terminate()
     await machines.servers["ams"].wait()
     await writers["ams"].writes()
-    assert await writers["ams"].lost(0) == set()
+    assert await writers["ams"].lost() == set()
+    assert await writers["ams"].cache.exists("unreplicated")
 
 
 async def test_a_restart_of_the_primary_is_refused_until_its_replica_has_every_write(
@@ -162,21 +163,21 @@ async def test_a_restart_of_the_primary_is_refused_until_its_replica_has_every_w
     assert await restarting.wait() == 0
     await machines.is_whole("fra")
     await writers["ams"].writes()
-    assert await writers["ams"].lost(0) == set()
+    assert await writers["ams"].lost() == set()
 
 
-async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
-    machines: Machines, writers: dict[str, Writer], capsys: pytest.CaptureFixture[str]
+async def test_a_primary_that_is_cut_off_with_its_application_acknowledges_no_task(
+    machines: Machines, writers: dict[str, Writer]
 ) -> None:
     await accounts_have_only_their_rights(machines)
+    await wait_for_replica(machines, "ams")
     await machines.lab.isolate_host("ams")
-    cut_s = time.monotonic()
     taken_over_s = await writers["fra"].writes()
     last_s = writers["ams"].acknowledged[-1][0]
     assert last_s < taken_over_s
 
-    # Nor does a proxy that has just started believe in the old primary.
-    await machines.spawn("ams", "haproxy", "-f", machines.second_proxy("ams", 6378))
+    # Nor does a relay that has just started believe in the old primary.
+    await machines.start_second_relay("ams", 6378)
     first = "until said=$(redis-cli -p 6378 ping 2>&1); ! echo $said | grep -q refused; do :; done"
     knock = await machines.spawn("ams", "sh", "-c", f"{first}; ! echo $said | grep NOAUTH")
     assert await knock.wait() == 0
@@ -184,16 +185,14 @@ async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
     await machines.lab.reconnect_host("ams")
     await machines.is_whole("fra")
     await writers["ams"].writes()
-    assert [await each.lost(taken_over_s) for each in writers.values()] == [set(), set()]
-    with capsys.disabled():
-        print(f"\nthe old primary took writes for {last_s - cut_s:.1f} s after the cut")
+    assert [await each.lost() for each in writers.values()] == [set(), set()]
 
 
 async def test_new_authorities_and_passwords_close_no_connection(machines: Machines) -> None:
     home, stolen = machines.home, machines.client(names.NODE)
     before = {name: machines.application(name) for name in ("ams", "fra")}
     for each in before.values():
-        await until(each.ping, "the proxy serves", not_yet=redis.ConnectionError)
+        await until(each.ping, "the relay serves", not_yet=redis.ConnectionError)
     connections = [await each.client_id() for each in before.values()]
 
     for folder in (home / "ca", home / "ca/apps"):
@@ -203,11 +202,6 @@ async def test_new_authorities_and_passwords_close_no_connection(machines: Machi
     issue_cache_certificates(machines.config, home)
     await machines.renew_in_turn(but="peer.pem")
     write_private(home / "secrets/cache", "new")
-    for name in before:
-        files = read_cache_credentials(machines.config, home, name)
-        path = Path(machines.path(name, f"{names.DIRECTORY}/tls/peer.pem"))
-        write_private(path, files["tls/peer.pem"])
-        assert await machines.reload_proxy(name) == 0
     await machines.renew_in_turn()
     forget_old_authorities(home)
     write_private(home / "secrets/cache.both", "")
@@ -234,10 +228,8 @@ async def test_new_authorities_and_passwords_close_no_connection(machines: Machi
         return all(each in said for each in ("flags=S", "cmd=eval", "user=sentinel"))
 
     await until(has_everybody, "all are back")
-    await asyncio.to_thread(path.touch)
     write_private(Path(machines.path("fra", f"{names.DIRECTORY}/{names.EVICTION}")), "other")
     assert await (await machines.verb("fra", "reload-server")).wait() == 1
-    assert await machines.reload_proxy("fra") == 1
 
 
 async def accounts_have_only_their_rights(machines: Machines) -> None:

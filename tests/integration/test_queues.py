@@ -1,4 +1,4 @@
-"""docs/how-to/queues.md, with real Celery, RQ, Redis, Sentinel and HAProxy in namespaces."""
+"""docs/how-to/queues.md, with real Celery, RQ, Redis, Sentinel and relays in namespaces."""
 
 import asyncio
 import os

@@ -74,7 +74,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         SIMULATION,
     ),
     ("flightmode/parts/app/", "examples/"): (f"{_IN}test_deploy.py", "tests/hosts/test_four_commands.py"),
-    ("flightmode/parts/cache/",): (f"{_IN}test_cache.py",),
+    ("flightmode/parts/cache/", "rust/cache/"): (f"{_IN}test_cache.py",),
     ("flightmode/parts/dashboard/",): (f"{_IN}test_dashboard.py",),
     ("flightmode/parts/staging/",): (f"{_IN}test_staging.py",),
     ("flightmode/daemon/", "flightmode/cli/", "flightmode/api/"): (f"{_IN}test_cli_on_a_cluster.py",),

@@ -63,6 +63,9 @@ PROMISES: Mapping[str, tuple[str, ...]] = {
         _CORE_CLUSTER,
         "tests/integration/proxy/test_hold.py::test_a_failover_is_as_the_table_says_for_every_client",
     ),
+    "An acknowledged task": (
+        "tests/integration/test_cache_relay.py::test_a_task_waits_for_the_replica_but_a_cached_value_does_not",
+    ),
     "A full cache": ("tests/integration/test_eviction.py::test_a_full_cache_drops_its_values_and_no_key_of_a_queue",),
 }
 """By some of its bold words, the tests of each promise. Each of them is in `TESTS` or in the core tier."""

@@ -8,23 +8,21 @@ USER: Final = "flightmode-cache"
 DIRECTORY: Final = "/etc/flightmode/cache"
 STATE_DIR: Final = f"/var/lib/{USER}"
 RUN_DIR: Final = f"/run/{USER}"
-PROXY_RUN_DIR: Final = f"{RUN_DIR}-proxy"
 SERVER: Final = "flightmode-cache.service"
 SENTINEL: Final = "flightmode-cache-sentinel.service"
 PROXY: Final = "flightmode-cache-proxy.service"
+"""Runs the relay, which is the cache's local address.  `rust/cache/src/main.rs` describes it."""
+RELAY_PROGRAM: Final = "flightmode-cache-relay"
 UNITS: Final = (SENTINEL, SERVER, PROXY)
 """In start order."""
 
 SETTINGS: Final = "settings.json"
 SERVER_CONF: Final = "server.conf"
 SENTINEL_CONF: Final = "sentinel.conf"
-PROXY_CONF: Final = "proxy.cfg"
-PROXY_STATE: Final = "proxy.state"
-PROXY_LOGIN: Final = "proxy.map"
-"""The watcher's password.  HAProxy can change a map while it runs."""
-PROXY_ADMIN: Final = "admin.sock"
+RELAY_SETTINGS: Final = "relay.json"
+RELAY_PASSWORD: Final = "relay.password"
 STARTED: Final = "started"
-"""A file in a run directory.  The unit's files were read after its time, at a start or a reload."""
+"""A file in the server's run directory.  The unit's files were read after its time, at a start or a reload."""
 
 SECRET: Final = "cache"
 """The file in secrets/ from which the four passwords below are derived."""
@@ -38,7 +36,7 @@ NODE: Final = "node"
 STEERER: Final = "sentinel"
 """The Sentinels' account.  It changes roles, and reads no key."""
 WATCHER: Final = "watcher"
-"""The account of proxies and stewards.  It only asks for roles."""
+"""The account of relays and stewards.  It only asks for roles."""
 WATCHER_SECRET: Final = "cache-watcher"
 
 CACHE_DATABASE: Final = 0
@@ -53,7 +51,9 @@ EVICTS_ABOVE: Final = 0.75
 FILLING_ABOVE: Final = 0.8
 """The share that a server exceeds only if eviction can't make room."""
 FULL_ABOVE: Final = 0.9
-"""The share at which a server counts as full.  At its limit, it refuses writes."""
+"""The share at which a server counts as full, and the alarm rings."""
+REFUSES_ABOVE: Final = 0.93
+"""The share above which the relays refuse new tasks.  The rest is for the workers, which write to finish a task."""
 
 GROUP: Final = "cache"
 """The Sentinels' name for the servers."""
@@ -95,6 +95,23 @@ class CacheSettings:
     """By account."""
     state_dir: str = STATE_DIR
     run_dir: str = RUN_DIR
+
+
+@dataclass(frozen=True, slots=True)
+class RelaySettings:
+    """What a machine's relay needs to start."""
+
+    port: int
+    """Where it listens, on 127.0.0.1."""
+    sentinels: tuple[str, ...]
+    servers: tuple[str, ...]
+    """The addresses that a Sentinel may name."""
+    sentinel_port: int
+    server_port: int
+    group: str = GROUP
+    peer_name: str = PEER_NAME
+    account: str = WATCHER
+    refuses_above: float = REFUSES_ABOVE
 
 
 @dataclass(frozen=True, slots=True)

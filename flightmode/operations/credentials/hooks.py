@@ -1,6 +1,6 @@
 """What an optional part adds to the making, renewal and recovery of certificates and secrets."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, Protocol
@@ -9,8 +9,6 @@ from flightmode.config import Config
 from flightmode.model.text.printable import escape_unprintable
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
-from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.provision.service_probes.service_login_probe import LoginProbe, was_login_accepted
 
 
@@ -48,10 +46,6 @@ class RenewalProgress(Protocol):
     def with_cache(self) -> bool: ...
 
 
-async def _do_nothing(*_: object) -> None:
-    return None
-
-
 @dataclass(frozen=True, slots=True)
 class CredentialHooks:
     """A part's certificates and secrets.  The first `Path` is the operator's directory."""
@@ -64,7 +58,5 @@ class CredentialHooks:
     """Restore the user's files for `regain`, from a node's /etc/flightmode."""
     write_old_and_new: Callable[[Path, RenewalRecord], None] = lambda *_: None
     """Write the files with which its servers accept both values of a secret."""
-    prepare_clients: Callable[[ClusterDir, ClusterAccess, Report], Awaitable[None]] = _do_nothing
-    """Make its clients trust the new CA, before the first server shows a certificate from it."""
     list_trials: Callable[[RenewalProgress, str, str, str], Iterable[SecretTrial]] = lambda *_: ()
     """Return the logins that the first node tries at the second.  The last text has the trusted CAs."""

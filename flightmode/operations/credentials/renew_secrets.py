@@ -19,7 +19,7 @@ from flightmode.config import Config
 from flightmode.config.derived.app_machine_selection import app_machines
 from flightmode.config.rules.database_owner_rules import app_login_roles, database_owner, password_file_name
 from flightmode.errors import FlightmodeError, OldSecretWorks, PasswordChangeOpen, RequestWrong
-from flightmode.hooks import load_all_hooks, load_hooks
+from flightmode.hooks import load_all_hooks
 from flightmode.model.app import cache
 from flightmode.model.app.app_role import APP
 from flightmode.model.web import staging_site
@@ -207,10 +207,7 @@ class SecretRenewal:
 
     async def _accept_old_and_new(self) -> None:
         await self._do_once("authorities", self._write_old_and_new)
-        # The cache's proxies must get their certificates before their CAs (daemon/cache_proxy.py).
-        await self._roll_out_adapted_hosts(
-            lambda host: _skip_unit_restart(with_ca_files_only(host), cache.PROXY, "/ca.crt")
-        )
+        await self._roll_out_adapted_hosts(with_ca_files_only)
         for change in self._list_password_changes():
             await change.check_both_accepted()
 
@@ -226,7 +223,6 @@ class SecretRenewal:
 
     async def _switch_to_new(self) -> None:
         await self._do_once("new values", self._write_new)
-        await self._do_once("cache's proxies", self._prepare_clients)
         # etcd reads its own certificate at each handshake.  And while the heartbeat keys differ,
         # no promise would bridge an election among its members.
         await self._roll_out_adapted_hosts(lambda host: _skip_unit_restart(host, ETCD, "/node.crt", "/node.key"))
@@ -243,10 +239,6 @@ class SecretRenewal:
                 write_secret(self.cluster_dir.home, name, f"{new}\n")
         for change in self._list_password_changes():
             await change.write_new()
-
-    async def _prepare_clients(self) -> None:
-        for part in load_hooks(CredentialHooks, self.cluster_dir.config):
-            await part.prepare_clients(self.cluster_dir, self.access, self.report)
 
     async def _refuse_old(self) -> None:
         async def planner(hosts: list[DesiredHost], remotes: Mapping[str, RemoteHost]) -> list[HostPlan]:

@@ -9,7 +9,7 @@ from typing import Self
 
 from flightmode.provision.packages.supported_distros import SYSTEMS
 
-PROGRAMS = ("flightmode-fence", "flightmode-wal", "flightmode-scheduler")
+PROGRAMS = ("flightmode-fence", "flightmode-wal", "flightmode-scheduler", "flightmode-cache-relay")
 """Each is a package of the cargo workspace.  setup.py and requirements/needs.sh name them too."""
 OUTPUTS = ("lib_native.so", *PROGRAMS)
 """The files that cargo writes: the proxy's extension module, and the programs."""

@@ -11,7 +11,7 @@ import pytest
 from flightmode.config import parse_config
 from flightmode.config.cache import CacheTable
 from flightmode.errors import ConfigInvalid
-from flightmode.model.app.cache import DIRECTORY, PROXY, PROXY_CONF, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
+from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, STATE_DIR, USER
 from flightmode.model.hosts.optional_part_host_facts import CacheFacts, PortHolder
 from flightmode.operations.credentials.renew_certificates import issue_certificates
 from flightmode.operations.local.cluster_dir import load_cluster_dir
@@ -65,41 +65,33 @@ def test_wrong_settings_are_refused(table: str, said: str) -> None:
         parse_config(TEXT + table)
 
 
-@pytest.mark.parametrize(
-    ("name", "units", "masked"),
-    [
-        ("ams", [SENTINEL, SERVER], "redis-server.service"),
-        ("wit", [SENTINEL], "redis-server.service"),
-        ("web", [PROXY], "haproxy.service"),
-    ],
-)
-def test_each_machine_gets_its_part_once(name: str, units: list[str], masked: str) -> None:
+@pytest.mark.parametrize(("name", "units"), [("ams", [SENTINEL, SERVER]), ("wit", [SENTINEL]), ("web", [PROXY])])
+def test_each_machine_gets_its_part_once(name: str, units: list[str]) -> None:
     titles = planned(name, BARE).step_titles
     assert [t[6:] for t in titles if t.startswith("start flightmode-cache")] == units
-    assert masked in titles[0]
+    assert ("redis-server.service" in titles[0]) == (SENTINEL in units)
     assert f"add the user {USER}" in titles
     assert planned(name, running(name)).steps == ()
     check = service_health_scripts.render_service_check(parse_config(TEXT + TABLE), want(name))
     assert ("CACHE_URL" if name == "web" else "its cache does not serve") in check
 
 
-def test_the_files_limit_the_server_and_make_clients_follow_two_sentinels() -> None:
-    unit, proxy = text_of(want("ams"), SERVER), text_of(want("web"), "proxy.cfg")
+def test_the_files_limit_the_server_and_close_its_ports() -> None:
+    unit = text_of(want("ams"), SERVER)
     for line in (f"User={USER}\n", "MemoryMax=768M\n", "OOMScoreAdjust=500\n", " hand-over "):
         assert line in unit
     for line in ("maxmemory 256mb\n", "appendonly yes\n", "tls-auth-clients yes\n", "\nport 0\n"):
         assert line in text_of(want("ams"), "server.conf")
-    assert "server_fra if { nbsrv(named_fra) ge 2 } { nbsrv(named_ams) lt 2 }\n" in proxy
-    assert "{ path /fra } { nbsrv(named_fra) ge 2 }\n" in proxy
-    assert "track vote_fra/count on-marked-down shutdown-sessions\n" in proxy
-    assert "load-server-state-from-file" in proxy
     assert "10.0.0.9 } tcp dport { 6380, 26379 } accept" in text_of(want("wit"), "rules.nft")
 
 
-def test_only_the_checks_of_the_sentinels_take_the_cheaper_tls_and_all_verify_their_peer() -> None:
-    lines = [line for line in text_of(want("web"), PROXY_CONF).splitlines() if " ssl " in line]
-    assert {(":26379 " in line, "ssl-max-ver TLSv1.2" in line) for line in lines} == {(True, True), (False, False)}
-    assert all("verify required" in line for line in lines)
+def test_the_relay_s_unit_follows_the_release_that_has_its_program() -> None:
+    facts = replace(running("web"), release="0.3.0")
+    facts = replace(facts, held={path: held for path, held in facts.held.items() if not path.endswith(PROXY)})
+    steps = planned("web", facts).steps
+    installs = next(at for at, step in enumerate(steps) if step.release)
+    writes = next(at for at, step in enumerate(steps) if any(file.path.endswith(PROXY) for file in step.files))
+    assert installs < writes < [step.title for step in steps].index(f"restart {PROXY}")
 
 
 @pytest.mark.parametrize(
@@ -251,7 +243,7 @@ def test_the_witness_gets_no_key_to_the_data_and_certificates_are_renewed(
     issue_certificates(here)
     (renewed,) = (each for each in host("ams").files if each.path.endswith("peer.pem"))
     assert renewed.content.decode() != text_of(before, "peer.pem")
-    assert (renewed.restarts, renewed.owned.mode) == ((SENTINEL, SERVER, PROXY), 0o640)
+    assert (renewed.restarts, renewed.owned.mode) == ((SENTINEL, SERVER), 0o640)
 
 
 def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_service(

@@ -2,43 +2,22 @@
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
 
-from flightmode.config.derived.app_machine_selection import cache_client_machines
 from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache
 from flightmode.model.cluster.member import NodeKind
 from flightmode.operations.credentials.hooks import CredentialHooks, RenewalProgress, SecretTrial
 from flightmode.operations.credentials.renewal_record import RenewalRecord, write_secret
-from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress_events import Report
-from flightmode.operations.nodes.reinstall import load_desired_host
-from flightmode.operations.rollout.machine_access_interface import ClusterAccess
 from flightmode.parts.cache.provision import credentials
-from flightmode.parts.cache.provision.plan import RENEW_PROXY
 from flightmode.pki import read_secret
 from flightmode.pki.passwords import BOTH
-from flightmode.provision.apply import run_plans
-from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.service_probes.service_login_probe import LoginProbe, PortProtocol
-from flightmode.provision.step import HostPlan, ProvisionStep
-
-_CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
 
 
 def _write_old_and_new(home: Path, record: RenewalRecord) -> None:
     if cache.SECRET in record.old:
         accepted = dict.fromkeys((*credentials.list_accepted_secrets(home), record.cache_secret))
         write_secret(home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
-
-
-async def _renew_proxies(cluster_dir: ClusterDir, access: ClusterAccess, report: Report) -> None:
-    hosts = [load_desired_host(cluster_dir, name) for name in cache_client_machines(cluster_dir.config)]
-    async with access.connect_to_hosts(cluster_dir, hosts) as remotes:
-        for host in hosts:
-            files = tuple(each for each in host.files if each.path == _CERTIFICATE)
-            steps = (ProvisionStep(f"write {_CERTIFICATE}", files=files), RENEW_PROXY)
-            await run_plans([HostPlan(host.name, (), steps)], remotes, NOTHING_NEW, report)
 
 
 def _list_trials(renewal: RenewalProgress, source: str, target: str, trusted: str) -> Iterator[SecretTrial]:
@@ -63,6 +42,5 @@ def _list_trials(renewal: RenewalProgress, source: str, target: str, trusted: st
 HOOKS = CredentialHooks(
     issue_certificates=credentials.issue_cache_certificates,
     write_old_and_new=_write_old_and_new,
-    prepare_clients=_renew_proxies,
     list_trials=_list_trials,
 )

@@ -23,10 +23,12 @@ from flightmode.store import codec
 
 _CLOSED: Final = Ownership(0o750, f"root:{USER}")
 _READ: Final = Ownership(0o640, f"root:{USER}")
+_HAPROXY_FILES: Final = tuple(f"{DIRECTORY}/proxy.{suffix}" for suffix in ("cfg", "state", "map"))
+"""Before 0.4.0, HAProxy was the local address.  The last of its files has a password."""
 
 
 def add_cache(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredHost:
-    """Add a Sentinel to a node, a server to a database node, and a proxy to a client."""
+    """Add a Sentinel to a node, a server to a database node, and a relay to a client."""
     cache, table = cache_of(config), config.cache
     if cache is None or table.memory_mb is None:
         return host
@@ -42,21 +44,20 @@ def add_cache(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredH
         text = conf.render_server_conf(table, me.host, passwords)
         files.append(_build_config_file(names.SERVER_CONF, text, SERVER))
         files.append(_build_config_file(names.EVICTION, f"{choose_eviction(config)}\n", SERVER))
-    if host.name in cache_client_machines(config):
-        units[PROXY], ports[table.port] = cache_units.render_proxy_unit(), PROXY
-        packages.append("haproxy")
-        text = conf.render_proxy_conf(cache, table.port)
-        files.append(_build_config_file(names.PROXY_CONF, text, PROXY))
-        files.append(_build_config_file(names.PROXY_STATE, conf.render_initial_proxy_state(cache), PROXY))
-        login = f"{names.WATCHER} {passwords[names.WATCHER]}\n"
-        files.append(_build_config_file(names.PROXY_LOGIN, login, PROXY))
+    # The relay reads its certificates and its password for each connection.
     files += [_build_config_file(key, text.decode(), *units) for key, text in bundle.cache.items() if "/" in key]
+    if host.name in cache_client_machines(config):
+        units[PROXY] = cache_units.render_relay_unit()
+        ports[table.port] = PROXY
+        files.append(_build_config_file(names.RELAY_SETTINGS, conf.render_relay_settings(cache, table.port), PROXY))
+        files.append(_build_config_file(names.RELAY_PASSWORD, f"{passwords[names.WATCHER]}\n"))
     return replace(
         host,
         packages=tuple(dict.fromkeys((*host.packages, *packages))),
         directories={**host.directories, DIRECTORY: _CLOSED, f"{DIRECTORY}/tls": _CLOSED},
         files=(*host.files, *unit_files(units), *files),
         units=(*host.units, *units),
+        unwanted=(*host.unwanted, *_HAPROXY_FILES),
         cache_ports=ports,
     )
 

@@ -24,16 +24,15 @@ for unit in {" ".join(cache.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
         settings=cache.SETTINGS,
         state_dir=STATE_DIR,
         sentinel_conf=cache.SENTINEL_CONF,
-        print_server_reload=_render_last_reload(cache.SERVER, cache.RUN_DIR),
-        print_proxy_reload=_render_last_reload(cache.PROXY, cache.PROXY_RUN_DIR),
+        print_server_reload=_render_last_reload(),
         list_port_holders=port_holders_script("cache", wanted.cache_ports),
     )
 
 
-def _render_last_reload(unit: str, run_dir: str) -> str:
+def _render_last_reload() -> str:
     """A reload counts as a start.  This line replaces the earlier one of `facts.py`."""
-    path = f"{run_dir}/{cache.STARTED}"
-    return f'! at=$(stat -c %.Y {path} 2>/dev/null) || echo "began $at {unit}"'
+    path = f"{cache.RUN_DIR}/{cache.STARTED}"
+    return f'! at=$(stat -c %.Y {path} 2>/dev/null) || echo "began $at {cache.SERVER}"'
 
 
 def parse_cache_facts(answer: str) -> CacheFacts:

@@ -5,5 +5,4 @@ sed -n 's|.*/usr/bin/\([a-z]*\)-server.*|cache program \1\n|p' @directory@/@sett
 sed -n 's|.*"server_port": *\([0-9]*\).*|cache port \1\n|p' @directory@/@settings@ 2>/dev/null
 awk '$2 ~ /^known-/ { print "cache peer", $4 }' @state_dir@/@sentinel_conf@ 2>/dev/null
 @print_server_reload:raw@
-@print_proxy_reload:raw@
 @list_port_holders:raw@

@@ -8,7 +8,7 @@ from flightmode.config.derived.derived_values import cache_of
 from flightmode.model.app import cache as names
 from flightmode.model.app.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
-from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_PROXY, RELOAD_SERVER, RULES, TABLE, daemon_command
+from flightmode.parts.cache.provision.units import LOAD_RULES, RELOAD_SERVER, RULES, TABLE, daemon_command
 from flightmode.provision.desired.desired_state import UNITS, DesiredHost
 from flightmode.provision.facts.host_facts import HostFacts
 from flightmode.provision.service_probes.service_health_scripts import KNOCK
@@ -16,9 +16,6 @@ from flightmode.provision.step import ProvisionStep
 from flightmode.shell_template import sh
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
-RENEW_PROXY: Final = ProvisionStep(
-    f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
-)
 STEP_DOWN: Final = ProvisionStep(
     "hand over the cache's primary, if it is here",
     f"""state=$(systemctl show --value -p ActiveState {SERVER}) || exit
@@ -63,13 +60,11 @@ def list_host_obstacles(config: Config, wanted: DesiredHost, facts: HostFacts) -
 
 
 def list_units_to_mask(config: Config, wanted: DesiredHost, facts: HostFacts) -> list[str]:
-    """Return Debian's units of the packages that we bring.  An installed one is the user's."""
-    ours = {SENTINEL: f"{config.cache.server}-server", PROXY: "haproxy"}
-    new = [name for unit, name in ours.items() if unit in wanted.units]
+    """Return Debian's unit of the server, if we bring its package.  An installed one is the user's."""
+    package = f"{config.cache.server}-server"
     # The staging site has a server of its own.
-    if wanted.has_staging_site and config.cache.memory_mb is not None:
-        new.append(ours[SENTINEL])
-    return [f"{name}.service" for name in new if name not in facts.packages]
+    is_needed = SENTINEL in wanted.units or (wanted.has_staging_site and config.cache.memory_mb is not None)
+    return [f"{package}.service"] if is_needed and package not in facts.packages else []
 
 
 def plan_firewall(wanted: DesiredHost, facts: HostFacts, changed: Collection[str]) -> list[ProvisionStep]:
@@ -82,7 +77,7 @@ def plan_firewall(wanted: DesiredHost, facts: HostFacts, changed: Collection[str
 def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Collection[str]) -> list[ProvisionStep]:
     """Restart those of the cache's units that are `due`, on one host at a time.
 
-    Clients would notice a restart of a server or a proxy, so these only reload new secrets.
+    Clients would notice a restart of a server, so it only reloads new secrets.
     A Sentinel that still counts a node that has left restarts too, and so forgets it.
     """
     cache, steps = cache_of(config), []
@@ -103,7 +98,7 @@ def plan_restarts(config: Config, wanted: DesiredHost, facts: HostFacts, due: Co
         command = f"{is_new} || {RELOAD_SERVER} || {RESTART_COMMANDS[SERVER]}"
         steps.append(ProvisionStep(f"reload or restart {SERVER}", command, in_turn=True, needs_all_nodes=True))
     if PROXY in due:
-        steps.append(RENEW_PROXY)
+        steps.append(ProvisionStep(f"restart {PROXY}", f"systemctl restart {PROXY}", in_turn=True))
     return steps
 
 

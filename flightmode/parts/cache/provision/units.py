@@ -3,8 +3,8 @@
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.app.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
-from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
+from flightmode.model.app.cache import DIRECTORY, RELAY_PROGRAM, SENTINEL, USER
+from flightmode.model.hosts.host_process_releases import CURRENT, RELEASE_PYTHON
 from flightmode.parts.cache.provision.conf import replica_buffer_mb
 from flightmode.provision.desired.nftables import render_allow_rules
 from flightmode.provision.desired.systemd_units import quote_argument, render_sandbox_options
@@ -13,10 +13,8 @@ RULES: Final = f"{DIRECTORY}/rules.nft"
 TABLE: Final = "inet flightmode_cache"
 LOAD_RULES: Final = f"/usr/sbin/nft -f {RULES}"
 _RUN_MODULE: Final = f"{RELEASE_PYTHON} -I -m flightmode.daemon"
-_AS_USER: Final = f"runuser -u {USER} -- {_RUN_MODULE}"
-RELOAD_SERVER: Final = f"{_AS_USER}.cache reload-server {DIRECTORY}"
-RELOAD_PROXY: Final = f"{_AS_USER}.cache_proxy {DIRECTORY} {PROXY_RUN_DIR}"
-"""Both fail if more than secrets have changed, or if the host's release can't reload."""
+RELOAD_SERVER: Final = f"runuser -u {USER} -- {_RUN_MODULE}.cache reload-server {DIRECTORY}"
+"""Fails if more than secrets have changed, or if the host's release can't reload."""
 
 
 def daemon_command(verb: str) -> str:
@@ -87,15 +85,17 @@ def render_sentinel_unit() -> str:
     return _render_unit("the cache's Sentinel", service)
 
 
-def render_proxy_unit() -> str:
-    """Render the proxy's unit.  It has no reload: an old process would stop asking Sentinels."""
-    service = f"""Type=notify
-RuntimeDirectory={USER}-proxy
-RuntimeDirectoryMode=0700
-ExecStart=/usr/sbin/haproxy -Ws -f {DIRECTORY}/{PROXY_CONF}
-KillMode=mixed
-SuccessExitStatus=143
-MemoryMax=512M"""
+def render_relay_unit() -> str:
+    """Render the relay's unit.
+
+    Its clients notice a restart, so an upgrade restarts it only if this text changes.  Raise the revision to roll out
+    a fix of the program.
+    """
+    service = f"""# Revision 1 of the relay.
+Type=exec
+ExecStart={CURRENT}/bin/{RELAY_PROGRAM} {DIRECTORY}
+OOMScoreAdjust=-500
+MemoryMax=768M"""
     return _render_unit("the cache's local address", service)
 
 

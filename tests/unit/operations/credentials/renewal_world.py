@@ -122,11 +122,13 @@ class RenewalWorld(World):
 
     def _check_cache(self) -> None:
         """Every server and Sentinel accepts the passwords that anybody has for it."""
-        everything = b"\n".join(x for files in self.written.values() for x in files.values())
+        everything = b"\n".join(
+            b"%b %b" % (path.encode(), content) for files in self.written.values() for path, content in files.items()
+        )
         text = everything.decode(errors="replace")
         uses = {
             "server.conf": r"(?:masterauth|auth-pass cache|redis://\w*)[ :](\w{48})",
-            "sentinel.conf": r"(?:sentinel-pass|watcher) (\w{48})",
+            "sentinel.conf": r"(?:sentinel-pass|relay\.password) (\w{48})",
         }
         for name, pattern in uses.items():
             used = {hashlib.sha256(x.encode()).hexdigest() for x in re.findall(pattern, text)}

@@ -77,7 +77,7 @@ async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Sta
     assert [each.stem for each in list_left_secrets_records(toml)] == ["meanwhile"]
     assert world.switchovers == 1
     assert [ETCD in each for each in world.passes] == [True, False, True, False]
-    assert [cache.PROXY in each for each in world.passes] == [False, True, True, False]
+    assert not any(cache.PROXY in units for units in world.passes)
     assert world.passes[-1] == {AGENT, STEWARD}, "for the passphrase"
     assert world.told[-1] == "finish"
     tried = {(each["host"], each["protocol"]) for each in world.probes}

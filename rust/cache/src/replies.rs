@@ -1,0 +1,124 @@
+//! Passes the server's replies to one client, except those to the relay's own commands.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::resp::{Messages, is_error, list_strings};
+use crate::watch::Watch;
+
+/// The server answers this with an error in any state of a connection.  In a transaction, EXEC then fails too.
+pub const UNKNOWN_COMMAND: &str = "flightmode-relay-marker";
+const USUAL_BYTES: usize = 256 << 10;
+
+/// What to do with the server's next reply.
+pub enum Expected {
+    Pass,
+    /// Unless it is an error, hold it and all after it until the next `Confirmation`.
+    Hold,
+    /// It is the reply to WAIT.
+    Confirmation,
+    Drop,
+    /// Send this error instead.
+    Refusal(&'static str),
+    /// Pass all replies up to the one to `UNKNOWN_COMMAND`.  A subscriber's messages take the place of other replies,
+    /// and this brings the two sides in step again.
+    Marker,
+    /// It is the reply to `take.lua`.  The client gets an empty one only after its deadline.
+    Take(Option<Instant>, oneshot::Sender<TakeOutcome>),
+}
+
+pub enum TakeOutcome {
+    /// With the reply's first string, which is the list unless the element was moved.
+    Taken(Vec<u8>),
+    /// The client has got its timeout, or an error.
+    Ended,
+    Empty,
+}
+
+/// One entry for each command that the server has not answered.
+pub type ExpectedReplies = RefCell<VecDeque<Expected>>;
+
+pub async fn pass_all(
+    mut server: impl AsyncRead + Unpin,
+    mut client: impl AsyncWrite + Unpin,
+    expected: &ExpectedReplies,
+    watch: &Watch,
+) -> io::Result<()> {
+    let mut messages = Messages::default();
+    let mut output = Output::default();
+    while messages.read_from(&mut server).await? {
+        while let Some(reply) = messages.next_reply()? {
+            if output.add_reply(reply, &mut expected.borrow_mut()) == Replicated::NotYet {
+                watch.wait_until_safe().await;
+            }
+        }
+        if !output.is_held {
+            client.write_all(&output.bytes).await?;
+            output.bytes.clear();
+            output.bytes.shrink_to(USUAL_BYTES);
+        }
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+#[derive(PartialEq)]
+enum Replicated {
+    NotYet,
+    AsFarAsNeeded,
+}
+
+#[derive(Default)]
+struct Output {
+    bytes: Vec<u8>,
+    is_held: bool,
+}
+
+impl Output {
+    fn add_reply(&mut self, reply: &[u8], expected: &mut VecDeque<Expected>) -> Replicated {
+        // In RESP3, a message that answers no command has its own type.
+        let next = if reply[0] == b'>' { None } else { expected.pop_front() };
+        match next.unwrap_or(Expected::Pass) {
+            Expected::Pass => self.bytes.extend_from_slice(reply),
+            Expected::Hold => {
+                self.is_held |= !is_error(reply);
+                self.bytes.extend_from_slice(reply);
+            }
+            Expected::Confirmation => {
+                let is_confirmed = reply[0] == b':' && reply != b":0\r\n";
+                if std::mem::take(&mut self.is_held) && !is_confirmed {
+                    return Replicated::NotYet;
+                }
+            }
+            Expected::Drop => {}
+            Expected::Refusal(error) => self.bytes.extend_from_slice(error.as_bytes()),
+            Expected::Marker => {
+                if !(is_error(reply) && String::from_utf8_lossy(reply).contains(UNKNOWN_COMMAND)) {
+                    expected.push_front(Expected::Marker);
+                    self.bytes.extend_from_slice(reply);
+                }
+            }
+            // Nobody listens if the client has left.  Its copy is then put back.
+            Expected::Take(deadline, outcome) => drop(outcome.send(self.add_take_reply(reply, deadline))),
+        }
+        Replicated::AsFarAsNeeded
+    }
+
+    fn add_take_reply(&mut self, reply: &[u8], deadline: Option<Instant>) -> TakeOutcome {
+        let is_empty = matches!(reply, b"$-1\r\n" | b"_\r\n");
+        if is_empty && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            return TakeOutcome::Empty;
+        }
+        // In RESP2, a timeout is a null array, which a script can't return.
+        self.bytes
+            .extend_from_slice(if reply == b"$-1\r\n" { b"*-1\r\n" } else { reply });
+        match list_strings(reply).next() {
+            Some(list) if !is_error(reply) => TakeOutcome::Taken(list.to_vec()),
+            _ => TakeOutcome::Ended,
+        }
+    }
+}
