@@ -43,6 +43,7 @@ CONDITIONS: Final[Mapping[str, Callable[[Config], bool]]] = {
     "cache": lambda config: config.cache.memory_mb is not None,
     "dreamhost": lambda config: config.entry.dns.provider.lower() == "dreamhost",
     "entry": lambda config: bool(config.entry.domains),
+    "image": lambda config: config.app.image is not None,
     "no_backups": lambda config: config.backup.kind is None and config.backup.required,
     "no_first_aid_key": lambda config: "first_aid" not in config.alerts.model_fields_set,
     "no_overload_protection_key": lambda config: (

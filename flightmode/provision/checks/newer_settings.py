@@ -1,4 +1,4 @@
-"""Finds the settings of flightmode.toml with which the agent of 0.3.0 or ce759504 would not start.  Pure."""
+"""Finds the settings of flightmode.toml whose files 0.3.0 or ce759504 could not start with.  Pure."""
 
 from flightmode.config import Config
 from flightmode.model.hosts.release_order import OLDEST_VERSION, is_after_ce759504, is_older
@@ -17,5 +17,6 @@ def list_unknown_settings(config: Config, release: str) -> tuple[str, ...]:
         "app.staging.shared_variables": "shared_variables" in config.app.staging.model_fields_set,
         "app.image.disposable_volumes": image is not None and "disposable_volumes" in image.model_fields_set,
         "[uploads]": "uploads" in config.model_fields_set,
+        "relay for [cache]": config.cache.memory_mb is not None,
     }
     return tuple(f"runs a release that knows no {key}: run `flightmode upgrade` first" for key in is_set if is_set[key])

@@ -28,6 +28,7 @@ from flightmode.parts.cache.provision.credentials import account_password, cache
 from flightmode.pki import write_private
 from flightmode.pki.certificate_checks import is_signed_by_cluster_ca
 from flightmode.provision.apt_upgrade import OutdatedSoftware, plan_os_upgrade
+from flightmode.provision.checks.newer_settings import list_unknown_settings
 from flightmode.provision.desired.desired_state import DesiredHost
 from flightmode.provision.desired_with_parts import build_desired_host
 from flightmode.provision.facts.host_facts import HostFacts
@@ -280,3 +281,9 @@ def test_of_the_administration_the_application_may_only_look() -> None:
     lines = render_server_conf(CacheTable(memory_mb=64), "10.0.0.1", defaultdict(lambda: "secret")).splitlines()
     added = [{e for e in line.split("-@admin")[1].split() if e[0] == "+"} for line in lines if "-@admin" in line]
     assert added == [{"+client|list", "+role", "+lastsave", "+module|list", "+slowlog|len"}] * 2
+
+
+def test_a_host_that_keeps_a_release_without_the_relay_is_refused() -> None:
+    config = parse_config(TEXT + TABLE)
+    assert "run `flightmode upgrade` first" in list_unknown_settings(config, "0.3.0")[0]
+    assert list_unknown_settings(config, "0.4.0") == ()
