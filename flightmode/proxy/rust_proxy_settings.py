@@ -6,7 +6,7 @@ from pathlib import Path
 from flightmode.config import Config
 from flightmode.config.derived.proxy_socket import unix_socket_path
 from flightmode.config.proxy import Proxy, ProxyPool
-from flightmode.model.app import app_paths, app_report
+from flightmode.model.app.app_report import WORKER_CGROUPS
 from flightmode.model.cluster.member import NodeKind
 
 Settings = dict[str, object]
@@ -17,9 +17,6 @@ A slower server is retried with more time while the client is held."""
 
 _OF_ALL = ("pool_mode", "pool_size", "min_pool_size", "reserve", "max_db_connections")
 """The keys that a pool inherits from `[proxy]` unless it sets them."""
-
-_BACKGROUND_UNITS = (app_paths.WORKER_PREFIX, app_report.FINISHING, app_paths.JOB_RUN_PREFIX)
-"""The application's units whose names begin like this get a server after all other clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +60,7 @@ def build_data_path_settings(
         "replay": proxy.replay,
         "server_library": proxy.server_library,
         "max_prepared": proxy.max_prepared,
-        "worker_cgroups": [f"system.slice/{app_paths.PRODUCTION.slice}/{unit}" for unit in _BACKGROUND_UNITS],
+        "worker_cgroups": list(WORKER_CGROUPS),
         "proxy_protocol": proxy.proxy_protocol,
         "admin": {
             "unix": str(admin_socket),

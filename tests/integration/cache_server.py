@@ -15,6 +15,7 @@ from redis.retry import Retry
 from bench.harness.ports import free_port
 from flightmode.config import Config, parse_config
 from flightmode.model.app import cache
+from flightmode.model.app.app_paths import PRODUCTION
 from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.provision.credentials import account_password, queue_url, read_cache_credentials
 from flightmode.pki import CertificateAuthority
@@ -107,7 +108,8 @@ class RelayedCache:
 
 
 @contextmanager
-def run_relayed_cache(home: Path) -> Iterator[RelayedCache]:
+def run_relayed_cache(home: Path, workers_parent: str = "") -> Iterator[RelayedCache]:
+    """`workers_parent` is a cgroup that takes the place of the application's slice."""
     ports = "".join(f"{key} = {free_port()}\n" for key in ("port", "server_port", "sentinel_port"))
     config = parse_config(_TOML + ports)
     primary = ("127.0.0.1", str(config.cache.server_port))
@@ -129,6 +131,8 @@ def run_relayed_cache(home: Path) -> Iterator[RelayedCache]:
         relayed = RelayedCache(config, home, start("fra", *server, "--replicaof", *primary))
         for node in config.nodes:
             start(node, "redis-server", cache.SENTINEL_CONF, "--sentinel")
+        settings = home / "ams" / cache.RELAY_SETTINGS
+        settings.write_text(settings.read_text().replace(f"system.slice/{PRODUCTION.slice}", workers_parent))
         start("ams", RELAY, ".")
         with relayed.connect() as client:
             until_blocking(lambda: client.set("a", 1) and client.wait(1, 100), "a replica", not_yet=redis.RedisError)

@@ -2,6 +2,8 @@
 
 import signal
 import socket
+import subprocess
+import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -10,19 +12,30 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 
+from flightmode.demo.lab.cgroup import LabCgroups
 from flightmode.model.app import cache as names
+from flightmode.model.app.app_paths import worker_unit
 from flightmode.parts.cache.blocking_connection import encode_command
 from flightmode.parts.cache.redis_admin_client import parse_server_info
 from tests.integration.cache_server import RelayedCache, run_relayed_cache
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
+WORKER = worker_unit("mail")
 COPIES = "flightmode:taken"
 DUE = "flightmode:taken:due"
 
 
 @pytest.fixture(scope="module")
-def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RelayedCache]:
-    with run_relayed_cache(tmp_path_factory.mktemp("relay")) as cache:
+def cgroups() -> Iterator[LabCgroups]:
+    made = LabCgroups(uuid.uuid4().hex[:8], (WORKER,))
+    made.create()
+    yield made
+    made.remove()
+
+
+@pytest.fixture(scope="module")
+def started(tmp_path_factory: pytest.TempPathFactory, cgroups: LabCgroups) -> Iterator[RelayedCache]:
+    with run_relayed_cache(tmp_path_factory.mktemp("relay"), cgroups.root.name if cgroups.root else "none") as cache:
         yield cache
 
 
@@ -231,13 +244,26 @@ def test_a_backlog_is_refused_only_with_the_alarm_and_leaves_room_for_the_worker
         assert client.lpush("q", "new") == 1
 
 
+def test_a_worker_can_retry_a_task_while_new_ones_are_refused(cache: RelayedCache, cgroups: LabCgroups) -> None:
+    if cgroups.root is None:
+        pytest.skip("needs the right to create cgroups")
+    url = urlsplit(cache.url)
+    commands = f"AUTH {url.username} {url.password}\nLPUSH retries task\n"
+    with cache.connect() as client:
+        fill_queue(client)
+        cache.connect_directly("ams").setrange("results", 100_000, "x")
+    for prefix, reply in (([], "OOM the cache is nearly full"), (cgroups.command_prefix(WORKER), "1")):
+        argv = [*prefix, "redis-cli", "-p", str(url.port)]
+        assert subprocess.check_output(argv, input=commands, text=True, timeout=WAIT_S).startswith(f"OK\n{reply}")
+
+
 def test_no_task_is_handed_out_while_its_worker_could_not_record_it(cache: RelayedCache) -> None:
     primary = cache.connect_directly("ams")
     with cache.connect() as client:
         client.lpush("q", "task")
         primary.setrange("results", 16 << 20, "x")
         with pytest.raises(redis.OutOfMemoryError):
-            until_blocking(lambda: not client.lpush("other", 1), "nothing")
+            client.lpush("other", 1)
         until_blocking(lambda: client.brpoplpush("q", "q", 0.01), "the relay knows", equals=None)
         assert primary.lrange("q", 0, -1) == [b"task"]
         primary.delete("results")

@@ -45,7 +45,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         "bench/databases/schemas.py",
     ): (f"{_IN}test_generated_schemas.py",),
     ("flightmode/health/",): (f"{_IN}alerts/",),
-    ("rust/proxy/", "rust/pooler/", "rust/wire/"): (f"{_IN}proxy/",),
+    ("rust/proxy/", "rust/pooler/", "rust/wire/", "rust/cgroups/"): (f"{_IN}proxy/",),
     ("rust/scheduler/",): (f"{_IN}test_entry_scheduler.py", f"{_IN}test_entry_overload.py"),
     ("flightmode/postgres/proxy_library/",): (f"{_IN}test_proxy_library_install.py", f"{_IN}proxy/replay/"),
     ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),

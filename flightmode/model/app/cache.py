@@ -108,6 +108,7 @@ class RelaySettings:
     """The addresses that a Sentinel may name."""
     sentinel_port: int
     server_port: int
+    worker_cgroups: tuple[str, ...]
     group: str = GROUP
     peer_name: str = PEER_NAME
     account: str = WATCHER

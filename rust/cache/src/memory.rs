@@ -1,6 +1,7 @@
 //! Decides whether the primary has room for a new task.
 //!
-//! A worker must write to finish a task.  At the server's own limit it can't, and the backlog would never drain.
+//! A worker must write to finish a task.  At the server's own limit it can't, and the backlog would never drain.  So
+//! new tasks are refused earlier.  A worker's are refused later than others, because Celery drops a retry that fails.
 
 use std::time::Duration;
 
@@ -24,36 +25,32 @@ pub fn has_room_for_work(watch: &Watch) -> bool {
     is_below(watch.memory.get(), 0, WORKS_UP_TO)
 }
 
-/// Whether the primary's last answer leaves no doubt.
+/// Whether the primary's last answer leaves no doubt, for any client.
 pub fn has_ample_room(watch: &Watch, size_bytes: usize) -> bool {
     let memory = watch.memory.get();
     let more_bytes = OVERHEAD * (memory.sent + size_bytes as u64);
-    let has_room = is_below(memory, more_bytes, watch.servers.settings.refuses_above);
-    if has_room {
-        watch.full_since.set(None);
-    }
-    has_room
+    is_below(memory, more_bytes, watch.servers.settings.refuses_above)
 }
 
-/// One connection's attempts to add a task.
-#[derive(Default)]
-pub struct Pusher {}
-
-impl Pusher {
-    pub async fn wait_for_room(&mut self, watch: &Watch, _client: &tokio::net::TcpStream, size_bytes: usize) -> bool {
-        let share = watch.servers.settings.refuses_above;
-        loop {
-            watch.refresh_memory().await;
-            if is_below(watch.memory.get(), size_bytes as u64, share) {
-                watch.full_since.set(None);
-                return true;
-            }
-            let full_since = watch.full_since.get().unwrap_or_else(Instant::now);
-            watch.full_since.set(Some(full_since));
-            if full_since.elapsed() >= MAKES_ROOM_WITHIN {
-                return false;
-            }
-            sleep(ASK_AGAIN).await;
+/// Asks the primary.  Once it has been full for a while, the answer comes at once.
+pub async fn wait_for_room(watch: &Watch, size_bytes: usize, is_worker: bool) -> bool {
+    let refuses_above = watch.servers.settings.refuses_above;
+    let share = if is_worker {
+        refuses_above.midpoint(WORKS_UP_TO)
+    } else {
+        refuses_above
+    };
+    let began = Instant::now();
+    loop {
+        watch.refresh_memory().await;
+        let memory = watch.memory.get();
+        // A task that fills the last gap is taken, unless it would use up the workers' reserve.
+        if is_below(memory, 0, share) && is_below(memory, size_bytes as u64, share.midpoint(WORKS_UP_TO)) {
+            return true;
         }
+        if began.min(memory.full_since.unwrap_or(began)).elapsed() >= MAKES_ROOM_WITHIN {
+            return false;
+        }
+        sleep(ASK_AGAIN).await;
     }
 }

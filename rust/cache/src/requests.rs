@@ -7,13 +7,14 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::time::Duration;
 
+use flightmode_cgroups::is_tcp_worker;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::commands::{Command, Pop, classify};
-use crate::memory::{self, Pusher};
+use crate::memory;
 use crate::replies::{Expected, ExpectedReplies, TakeOutcome, UNKNOWN_COMMAND};
 use crate::resp::{Messages, write_command};
 use crate::watch::Watch;
@@ -42,7 +43,6 @@ pub struct Requests<'a, Server> {
     transaction: Option<bool>,
     /// Whether a reply is held for a WAIT that has not been sent.
     needs_wait: bool,
-    pusher: Pusher,
     /// This connection's name in `take.lua`.
     name: String,
     release_at: Option<Instant>,
@@ -59,7 +59,6 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             output: Vec::new(),
             transaction: None,
             needs_wait: false,
-            pusher: Pusher::default(),
             name: format!("{:x}", RandomState::new().hash_one(0)),
             release_at: None,
             last_list: Vec::new(),
@@ -189,10 +188,8 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             return Ok(true);
         }
         self.flush().await?;
-        Ok(self
-            .pusher
-            .wait_for_room(self.watch, self.client.as_ref(), size_bytes)
-            .await)
+        let is_worker = is_tcp_worker(self.client.as_ref(), &self.watch.servers.settings.worker_cgroups);
+        Ok(memory::wait_for_room(self.watch, size_bytes, is_worker).await)
     }
 
     async fn take_element(&mut self, pop: &Pop<'_>) -> io::Result<()> {

@@ -32,6 +32,7 @@ pub struct Settings {
     pub peer_name: String,
     pub account: String,
     pub refuses_above: f64,
+    pub worker_cgroups: Vec<String>,
 }
 
 /// The way to the servers and Sentinels.

@@ -25,14 +25,14 @@ pub struct Memory {
     pub limit: u64,
     /// What this machine's clients have sent since it was asked.
     pub sent: u64,
+    /// Since when it has been too full for new tasks.
+    pub full_since: Option<Instant>,
 }
 
 /// What all connections share.
 pub struct Watch {
     pub servers: Servers,
     pub memory: Cell<Memory>,
-    /// Since when no new task has found room.
-    pub full_since: Cell<Option<Instant>>,
     started: Instant,
     state: RefCell<CacheState>,
     primary: watch::Sender<Option<String>>,
@@ -46,7 +46,6 @@ impl Watch {
         let watch = Rc::new(Self {
             servers,
             memory: Cell::default(),
-            full_since: Cell::default(),
             started: Instant::now(),
             state: RefCell::new(CacheState::new(sentinel_count)),
             primary: watch::Sender::new(None),
@@ -138,10 +137,14 @@ impl Watch {
                     .and_then(|value| value.parse().ok())
                     .unwrap_or(0_u64)
             };
+            let used = read("used_memory").saturating_sub(read("mem_not_counted_for_evict"));
+            let limit = read("maxmemory");
+            let is_full = used as f64 > self.servers.settings.refuses_above * limit as f64;
             self.memory.update(|memory| Memory {
-                used: read("used_memory").saturating_sub(read("mem_not_counted_for_evict")),
-                limit: read("maxmemory"),
+                used,
+                limit,
                 sent: memory.sent - sent_before,
+                full_since: is_full.then(|| memory.full_since.unwrap_or_else(Instant::now)),
             });
             self.primary_asked.notify_waiters();
             tokio::select! {

@@ -77,7 +77,6 @@ mod text_file;
 mod timeouts;
 mod tls;
 mod users;
-mod worker_cgroups;
 
 use std::collections::HashSet;
 use std::io;

@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Final
 
 from flightmode.config.cache import CacheTable
+from flightmode.model.app.app_report import WORKER_CGROUPS
 from flightmode.model.app.cache import (
     APP,
     CACHE_DATABASE,
@@ -117,4 +118,5 @@ def render_relay_settings(cache: CacheTopology, port: int) -> str:
     """Render the relay's file."""
     sentinels = tuple(node.host for node in cache.nodes)
     servers = tuple(node.host for node in cache.servers)
-    return json.dumps(asdict(RelaySettings(port, sentinels, servers, cache.sentinel_port, cache.server_port))) + "\n"
+    settings = RelaySettings(port, sentinels, servers, cache.sentinel_port, cache.server_port, WORKER_CGROUPS)
+    return json.dumps(asdict(settings)) + "\n"

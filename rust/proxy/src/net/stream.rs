@@ -59,6 +59,16 @@ impl Stream {
         }
     }
 
+    /// Whether the client's cgroup has a path that begins with one of `prefixes`.
+    pub fn is_worker(&self, prefixes: &[String]) -> bool {
+        match self {
+            Self::Unix(stream) => flightmode_cgroups::is_unix_worker(stream, prefixes),
+            _ => self
+                .as_tcp()
+                .is_some_and(|stream| flightmode_cgroups::is_tcp_worker(stream, prefixes)),
+        }
+    }
+
     /// The underlying socket, TCP or Unix.
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         match self {

@@ -21,7 +21,6 @@ use crate::liveness::has_hung_up;
 use crate::login::LoggedInClient;
 use crate::prepared::ClientStatements;
 use crate::shard_state::{ClientDetails, ClientEntry, ClientStatus, ServerPool, ShardState};
-use crate::worker_cgroups::is_worker;
 
 /// Creates the relay of a client that is already counted, with its id and its cancel key's secret.
 pub fn create_relay(
@@ -47,7 +46,7 @@ pub fn create_relay(
     let mode = release_mode(&pool);
     let on_gap = parse_gap_policy(&guest.settings);
     let (mut routing, settings) = split_route_options(guest.settings);
-    routing.is_worker = is_worker(&guest.stream, &config.worker_cgroups);
+    routing.is_worker = guest.stream.is_worker(&config.worker_cgroups);
     let settings = pool.starts.intern(&Rc::new(settings));
     let source = ClientReader::new(guest.unread, config.limits.max_message);
     Relay {

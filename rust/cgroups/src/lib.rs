@@ -5,14 +5,15 @@
 //!
 //! Source: `sock_diag(7)`, and `INET_DIAG_CGROUP_ID` in `linux/inet_diag.h` (Linux 5.8).
 
+#![forbid(unsafe_code)]
+
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirEntryExt;
 use std::path::Path;
 
 use socket2::{Domain, Socket, Type};
-
-use crate::net::stream::Stream;
+use tokio::net::{TcpStream, UnixStream};
 
 /// Where systemd mounts version 2 of the cgroups: alone, or beside version 1.
 const MOUNT_POINTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
@@ -24,20 +25,18 @@ const REPLY_HEADER_BYTES: usize = 16 + 72;
 
 /// Whether the client's cgroup has a path that begins with one of `prefixes`. False if that can't
 /// be found out, as for a client on another machine.
-pub fn is_worker(client: &Stream, prefixes: &[String]) -> bool {
-    if prefixes.is_empty() {
-        return false;
-    }
-    if let Stream::Unix(client) = client {
-        let pid = client.peer_cred().ok().and_then(|peer| peer.pid());
-        let cgroups = pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok());
-        return cgroups.is_some_and(|cgroups| prefixes.iter().any(|prefix| cgroups.contains(&format!("/{prefix}"))));
-    }
-    let reply = client
-        .as_tcp()
-        .and_then(|tcp| describe_socket(tcp.peer_addr().ok()?, tcp.local_addr().ok()?).ok());
+pub fn is_tcp_worker(client: &TcpStream, prefixes: &[String]) -> bool {
+    let describe = || describe_socket(client.peer_addr()?, client.local_addr()?);
+    let reply = if prefixes.is_empty() { None } else { describe().ok() };
     let cgroup_id = reply.and_then(|reply| parse_cgroup_id(&reply));
     cgroup_id.is_some_and(|cgroup_id| prefixes.iter().any(|prefix| has_cgroup(prefix, cgroup_id)))
+}
+
+/// The same for a Unix socket, whose peer has a known process.
+pub fn is_unix_worker(client: &UnixStream, prefixes: &[String]) -> bool {
+    let pid = client.peer_cred().ok().and_then(|peer| peer.pid());
+    let cgroups = pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok());
+    cgroups.is_some_and(|cgroups| prefixes.iter().any(|prefix| cgroups.contains(&format!("/{prefix}"))))
 }
 
 /// Whether the cgroup's path is `prefix`, followed by the rest of a name.
