@@ -91,6 +91,7 @@ class RelayedCache:
     config: Config
     home: Path
     replica: subprocess.Popen[bytes]
+    relay: subprocess.Popen[bytes]
 
     @property
     def url(self) -> str:
@@ -128,12 +129,12 @@ def run_relayed_cache(home: Path, workers_parent: str = "") -> Iterator[RelayedC
             sentinel.write_text(f"{text}sentinel monitor {cache.GROUP} {' '.join(primary)} 2\n")
         server = ("redis-server", cache.SERVER_CONF, "--unixsocket", "s")
         start("ams", *server)
-        relayed = RelayedCache(config, home, start("fra", *server, "--replicaof", *primary))
+        replica = start("fra", *server, "--replicaof", *primary)
         for node in config.nodes:
             start(node, "redis-server", cache.SENTINEL_CONF, "--sentinel")
         settings = home / "ams" / cache.RELAY_SETTINGS
         settings.write_text(settings.read_text().replace(f"system.slice/{PRODUCTION.slice}", workers_parent))
-        start("ams", RELAY, ".")
+        relayed = RelayedCache(config, home, replica, start("ams", RELAY, "."))
         with relayed.connect() as client:
             until_blocking(lambda: client.set("a", 1) and client.wait(1, 100), "a replica", not_yet=redis.RedisError)
         yield relayed

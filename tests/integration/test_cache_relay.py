@@ -1,5 +1,6 @@
 """The cache's relay before real servers and Sentinels.  Plain Redis judges what a client must see."""
 
+import os
 import signal
 import socket
 import subprocess
@@ -7,6 +8,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -16,13 +18,14 @@ from flightmode.demo.lab.cgroup import LabCgroups
 from flightmode.model.app import cache as names
 from flightmode.model.app.app_paths import worker_unit
 from flightmode.parts.cache.blocking_connection import encode_command
+from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.redis_admin_client import parse_server_info
 from tests.integration.cache_server import RelayedCache, run_relayed_cache
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 WORKER = worker_unit("mail")
-COPIES = "flightmode:taken"
-DUE = "flightmode:taken:due"
+COPIES = names.TAKEN_TASKS
+DUE = f"{COPIES}:due"
 
 
 @pytest.fixture(scope="module")
@@ -136,10 +139,13 @@ def test_a_waiting_worker_gets_a_task_from_any_of_its_queues(cache: RelayedCache
 )
 def test_a_task_waits_for_the_replica_but_a_cached_value_does_not(cache: RelayedCache, commands: str) -> None:
     primary = cache.connect_directly("ams")
-    with log_in(cache) as producer, cache.connect() as client:
+    primary.config_resetstat()
+    with log_in(cache) as producer, log_in(cache) as counter, cache.connect() as client:
         cache.connect_directly("fra").client_pause(NEVER_S * 1000, all=False)
         try:
             assert client.set("page", 1)
+            assert converse(counter, "SELECT 0", "EVAL return(1) 0") == b"+OK\r\n:1\r\n"
+            assert "cmdstat_wait" not in primary.info("commandstats")
             send(producer, *commands.split(", "))
             until_blocking(lambda: any(row["cmd"] in ("wait", "multi") for row in primary.client_list()), "WAIT")
             producer.setblocking(False)
@@ -211,13 +217,45 @@ def test_a_worker_s_next_command_does_not_release_the_copy(cache: RelayedCache) 
     assert replies.endswith(b":1\r\n")
 
 
-def fill_queue(client: redis.Redis) -> int:
+def test_a_worker_that_left_behind_its_next_command_takes_no_task_for_good(cache: RelayedCache) -> None:
+    primary = cache.connect_directly("ams")
+    with log_in(cache) as link:
+        send(link, "BRPOP q 0")
+        wait_until_blocked(cache)
+        send(link, "QUIT")
+    primary.lpush("q", "task")
+    until_blocking(lambda: all(row["user"] != names.QUEUE for row in primary.client_list()), "it has left")
+    assert primary.exists("q", COPIES) == 1
+
+
+async def test_before_a_planned_failover_the_copies_are_released_and_no_task_is_taken(cache: RelayedCache) -> None:
+    admin = LocalCacheNode(cache.home / "ams").build_client(names.NODE)
+    with cache.connect() as client:
+        client.lpush("q", "first", "second")
+        assert client.brpop("q") == (b"q", b"first")
+        assert await admin.withhold_tasks("127.0.0.1") == 1
+        cache.connect_directly("ams").persist(f"{COPIES}:withheld")
+        assert client.brpop("q", 0.1) is None
+        assert await admin.withhold_tasks("127.0.0.1") == 0
+        assert client.brpop("q") == (b"q", b"second")
+
+
+def test_a_relay_releases_its_copies_before_it_stops(tmp_path: Path) -> None:
+    with run_relayed_cache(tmp_path) as cache, cache.connect() as client:
+        client.lpush("q", "task")
+        client.brpop("q")
+        cache.relay.terminate()
+        assert cache.relay.wait(WAIT_S) == 0
+        assert not cache.connect_directly("ams").exists(COPIES)
+
+
+def fill_queue(client: redis.Redis, command: str = "LPUSH q") -> int:
     """Queue tasks as fast as possible, and return how many were taken."""
     count = 0
     while True:
         with client.pipeline(transaction=False) as pipeline:
             for _ in range(200):
-                pipeline.lpush("q", bytes(4000))
+                pipeline.execute_command(*command.split(), os.urandom(4000))
             replies = pipeline.execute(raise_on_error=False)
         refusals = [reply for reply in replies if isinstance(reply, Exception)]
         count += len(replies) - len(refusals)
@@ -242,6 +280,14 @@ def test_a_backlog_is_refused_only_with_the_alarm_and_leaves_room_for_the_worker
             client.hset("unacked", number, task)
             client.hdel("unacked", number)
         assert client.lpush("q", "new") == 1
+
+
+@pytest.mark.parametrize("command", ["ZADD scheduled 1", "EVAL return(redis.call('LPUSH','q',ARGV[1])) 0"])
+def test_other_ways_to_add_a_task_leave_room_too(cache: RelayedCache, command: str) -> None:
+    with cache.connect() as client:
+        fill_queue(client, command)
+        memory = client.info("memory")
+    assert names.FULL_ABOVE < (memory["used_memory"] - memory["mem_not_counted_for_evict"]) / memory["maxmemory"] < 0.97
 
 
 def test_a_worker_can_retry_a_task_while_new_ones_are_refused(cache: RelayedCache, cgroups: LabCgroups) -> None:

@@ -44,6 +44,9 @@ CACHE_DATABASE: Final = 0
 QUEUE_DATABASE: Final = 15
 """The database of `QUEUE_URL`.  Nothing is evicted from it, and clearing the cache leaves it."""
 
+TAKEN_TASKS: Final = "flightmode:taken"
+"""Begins the keys in which `rust/cache/src/take.lua` keeps a copy of each task that a worker has just taken."""
+
 EVICTION: Final = "eviction"
 """A file with the value of `cache.eviction`, or its default."""
 EVICTS_ABOVE: Final = 0.75
@@ -109,6 +112,8 @@ class RelaySettings:
     sentinel_port: int
     server_port: int
     worker_cgroups: tuple[str, ...]
+    cache_database: int | None
+    """The database that is declared as a cache, and so holds no queue."""
     group: str = GROUP
     peer_name: str = PEER_NAME
     account: str = WATCHER

@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.app.cache import APP
+from flightmode.model.app.cache import APP, TAKEN_TASKS
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 _EVERY_S: Final = 0.1
@@ -19,13 +19,14 @@ HOLD_S: Final = 3600.0
 """How long the refusal outlasts the last key.  Some queues have keys only while tasks wait."""
 
 # ARGV: the cursor.  Returns the next cursor, and 1 for such a key.
-_SCRIPT: Final = """
+_SCRIPT: Final = f"""
 local page = redis.call('SCAN', ARGV[1], 'COUNT', 250)
 for _, key in ipairs(page[2]) do
     -- The same cursor finds that key again.
-    if redis.call('TYPE', key).ok ~= 'string' and redis.call('PTTL', key) == -1 then return {ARGV[1], 1} end
+    local is_lasting = redis.call('TYPE', key).ok ~= 'string' and redis.call('PTTL', key) == -1
+    if is_lasting and not key:find('^{TAKEN_TASKS}') then return {{ARGV[1], 1}} end
 end
-return {page[1], 0}
+return {{page[1], 0}}
 """
 
 

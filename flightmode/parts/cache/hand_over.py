@@ -17,6 +17,8 @@ _HANDS_OVER_S: Final = 10.0
 _PAUSE_MS: Final = 30_000
 """Outlasts a hand-over, so that the old primary takes no write before it stops."""
 _CATCHES_UP_S: Final = 8.0
+_RELEASES_S: Final = 3.0
+"""A relay releases its copy of a task 2 s after a worker has taken it."""
 _DRAINS_S: Final = 2.5
 """How long a paused primary waits for its replicas.  After 5 s, the Sentinels count it as down."""
 
@@ -39,7 +41,12 @@ async def _drain_writes(local: LocalCacheNode, replicas: Sequence[str]) -> None:
     """Pause writes, and wait until the replicas have the last ones.  The Sentinels would not wait."""
     # The pause must be short, so a long lag has to shrink before it.
     await _wait_for_replicas(local, replicas, _CATCHES_UP_S)
-    await local.build_client(NODE).send_commands(local.me, local.cache.server_port, f"CLIENT PAUSE {_PAUSE_MS} WRITE")
+    client = local.build_client(NODE)
+    # The pause would block the release of a copy, and its task would run again.
+    until_s = time.monotonic() + _RELEASES_S
+    while await client.withhold_tasks(local.me) and time.monotonic() < until_s:
+        await asyncio.sleep(POLL_S)
+    await client.send_commands(local.me, local.cache.server_port, f"CLIENT PAUSE {_PAUSE_MS} WRITE")
     await _wait_for_replicas(local, replicas, _DRAINS_S)
 
 

@@ -13,6 +13,7 @@ from flightmode.model.app.cache import (
     FULL_ABOVE,
     GROUP,
     PEER_NAME,
+    TAKEN_TASKS,
     WATCHER,
     CacheObservation,
     CacheServerState,
@@ -22,6 +23,14 @@ from flightmode.model.app.cache import (
 from flightmode.parts.cache.blocking_connection import encode_command
 
 WITHIN_S: Final = 2.0
+_WITHHOLD_TASKS: Final = f"""#!lua flags=allow-oom
+local copies = 0
+for database = 0, 15 do
+    redis.call('SELECT', database)
+    redis.call('SET', '{TAKEN_TASKS}:withheld', 1, 'PX', 1000)
+    copies = copies + redis.call('HLEN', '{TAKEN_TASKS}')
+end
+return copies"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +106,11 @@ class CacheAdminClient:
             return None
         told = _parse_info_fields(info)
         return int(told["master_repl_offset"]) if told.get("master_host", "") == follows else None
+
+    async def withhold_tasks(self, host: str) -> int:
+        """Hand out no task for a second.  Return how many copies the relays have yet to release.  Raises OSError."""
+        async with asyncio.timeout(WITHIN_S), self.connect_to_server(host) as connection:
+            return int(await connection.send_command("EVAL", _WITHHOLD_TASKS, "0"))
 
     async def observe_sentinel(self, host: str) -> SentinelState | None:
         """Return what a Sentinel says, or None without an answer."""

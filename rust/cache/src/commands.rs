@@ -15,11 +15,13 @@ pub enum Command<'a> {
     Push,
     /// It may add a task in another way.
     Add,
+    Script,
     BlockingPop(Pop<'a>),
     Multi,
     Exec,
     Discard,
-    /// It may block, or change the connection's database or account.
+    Select(Option<u32>),
+    /// It may block, or change the connection's account.
     Barrier,
     /// It starts or ends a subscription, so the number of its replies is unknown.
     Subscription,
@@ -65,7 +67,9 @@ fn classify_words<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Command<'a> 
     match &*capitals {
         b"LPUSH" | b"RPUSH" | b"LPUSHX" | b"RPUSHX" | b"LINSERT" => Command::Push,
         b"ZADD" if words.next().is_some_and(|key| key.ends_with(TAKEN_BY_CELERY)) => Command::Plain,
-        b"ZADD" | b"ZINCRBY" | b"XADD" | b"EVAL" | b"EVALSHA" | b"FCALL" => Command::Add,
+        b"ZADD" | b"ZINCRBY" | b"XADD" => Command::Add,
+        b"EVAL" | b"EVALSHA" | b"FCALL" => Command::Script,
+        b"SELECT" => Command::Select(words.next().and_then(parse_word)),
         name @ (b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BRPOPLPUSH") => {
             // The server knows the error message for wrong arguments.
             parse_pop(name, &words.collect::<Vec<_>>()).map_or(Command::Barrier, Command::BlockingPop)
@@ -73,8 +77,8 @@ fn classify_words<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Command<'a> 
         b"MULTI" => Command::Multi,
         b"EXEC" => Command::Exec,
         b"DISCARD" => Command::Discard,
-        b"SELECT" | b"AUTH" | b"HELLO" | b"QUIT" | b"WAIT" | b"WAITAOF" | b"XREAD" | b"XREADGROUP" | b"BZPOPMIN"
-        | b"BZPOPMAX" | b"BZMPOP" | b"BLMPOP" => Command::Barrier,
+        b"AUTH" | b"HELLO" | b"QUIT" | b"WAIT" | b"WAITAOF" | b"XREAD" | b"XREADGROUP" | b"BZPOPMIN" | b"BZPOPMAX"
+        | b"BZMPOP" | b"BLMPOP" => Command::Barrier,
         b"SUBSCRIBE" | b"PSUBSCRIBE" | b"SSUBSCRIBE" | b"UNSUBSCRIBE" | b"PUNSUBSCRIBE" | b"SUNSUBSCRIBE" => {
             Command::Subscription
         }

@@ -3,7 +3,7 @@
 //! Each client has its own connection to the server, and logs in itself.  Most commands pass unchanged.  The relay adds
 //! what task libraries lack:
 //!
-//! - A command that may add a task is answered only when a replica has it.
+//! - A command that may add a task is answered only when the replicas have it.
 //! - A blocking pop leaves a copy on the server until the client has had time to record the task.
 //! - A nearly full server takes no new tasks, so that its workers have room to finish the old ones.
 //!
@@ -37,7 +37,8 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
@@ -53,6 +54,7 @@ usage: flightmode-cache-relay DIRECTORY";
 const BACKLOG: u32 = 4096;
 /// How long the first clients wait for the Sentinels' first answers.
 const FIRST_ANSWERS: Duration = Duration::from_secs(2);
+const RELEASED_WITHIN: Duration = Duration::from_millis(200);
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 fn main() -> ExitCode {
@@ -76,10 +78,11 @@ fn main() -> ExitCode {
 fn run(directory: &Path) -> io::Result<()> {
     let servers = Servers::load(directory)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, accept_clients(servers))
+    tokio::task::LocalSet::new().block_on(&runtime, serve(servers))
 }
 
-async fn accept_clients(servers: Servers) -> io::Result<()> {
+async fn serve(servers: Servers) -> io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
     let port = servers.settings.port;
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -88,6 +91,17 @@ async fn accept_clients(servers: Servers) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("port {port}: {error}")))?;
     let listener = socket.listen(BACKLOG)?;
     let watch = Watch::start(servers);
+    spawn_local(accept_clients(listener, Rc::clone(&watch)));
+    terminate.recv().await;
+    // A copy that is not released would repeat its task.
+    watch.is_stopping.set(true);
+    while watch.last_release.get().elapsed() < RELEASED_WITHIN {
+        sleep(RELEASED_WITHIN).await;
+    }
+    Ok(())
+}
+
+async fn accept_clients(listener: TcpListener, watch: Rc<Watch>) {
     if timeout(FIRST_ANSWERS, watch.follow_primary().changed()).await.is_err() {
         eprintln!("no majority of the Sentinels names a primary yet");
     }

@@ -1,7 +1,7 @@
-//! Decides whether the primary has room for a new task.
+//! Decides whether the primary has room for a task.
 //!
 //! A worker must write to finish a task.  At the server's own limit it can't, and the backlog would never drain.  So
-//! new tasks are refused earlier.  A worker's are refused later than others, because Celery drops a retry that fails.
+//! the relay refuses new tasks earlier, and each step of their life has more room than the one before.
 
 use std::time::Duration;
 
@@ -9,20 +9,40 @@ use tokio::time::{Instant, sleep};
 
 use crate::watch::{Memory, Watch};
 
-/// Above this share of the limit, no task is handed out, because its worker could not record it.
-const WORKS_UP_TO: f64 = 0.99;
 /// A byte that is sent may take this many in the server.  Other machines send some too.
 const OVERHEAD: u64 = 4;
+/// The share of the limit by which one large task may exceed its room.
+const OVERSHOOT: f64 = 0.01;
 /// How long a new task waits for the evictor and the workers to make room.
 const MAKES_ROOM_WITHIN: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-fn is_below(memory: Memory, more_bytes: u64, share: f64) -> bool {
-    memory.limit == 0 || (memory.used + more_bytes) as f64 <= share * memory.limit as f64
+#[derive(Clone, Copy)]
+pub enum Step {
+    Push,
+    /// It may be a new task, or a worker's bookkeeping.
+    Add,
+    Take,
 }
 
-pub fn has_room_for_work(watch: &Watch) -> bool {
-    is_below(watch.memory.get(), 0, WORKS_UP_TO)
+/// The share of the limit up to which a client may take that step.
+fn find_room(watch: &Watch, step: Step, is_worker: bool) -> f64 {
+    let reserve_share = match (step, is_worker) {
+        (Step::Push, false) => 0.0,
+        // A worker that runs outside its unit takes a task only while it may record it.
+        (Step::Take, false) => 0.2,
+        (Step::Add, false) => 0.3,
+        // Celery drops a task whose retry is refused.
+        (Step::Push, true) => 0.6,
+        (Step::Take, true) => 0.85,
+        (Step::Add, true) => return f64::INFINITY,
+    };
+    let refuses_above = watch.servers.settings.refuses_above;
+    refuses_above + reserve_share * (1.0 - refuses_above)
+}
+
+fn is_below(memory: Memory, more_bytes: u64, share: f64) -> bool {
+    memory.limit == 0 || (memory.used + more_bytes) as f64 <= share * memory.limit as f64
 }
 
 /// Whether the primary's last answer leaves no doubt, for any client.
@@ -32,25 +52,24 @@ pub fn has_ample_room(watch: &Watch, size_bytes: usize) -> bool {
     is_below(memory, more_bytes, watch.servers.settings.refuses_above)
 }
 
+pub fn may_take(watch: &Watch, is_worker: bool) -> bool {
+    is_below(watch.memory.get(), 0, find_room(watch, Step::Take, is_worker))
+}
+
 /// Asks the primary.  Once it has been full for a while, the answer comes at once.
-pub async fn wait_for_room(watch: &Watch, size_bytes: usize, is_worker: bool) -> bool {
-    let refuses_above = watch.servers.settings.refuses_above;
-    let share = if is_worker {
-        refuses_above.midpoint(WORKS_UP_TO)
-    } else {
-        refuses_above
-    };
+pub async fn wait_for_room(watch: &Watch, step: Step, is_worker: bool, size_bytes: usize) -> bool {
+    let share = find_room(watch, step, is_worker);
     let began = Instant::now();
-    loop {
+    while share.is_finite() {
         watch.refresh_memory().await;
         let memory = watch.memory.get();
-        // A task that fills the last gap is taken, unless it would use up the workers' reserve.
-        if is_below(memory, 0, share) && is_below(memory, size_bytes as u64, share.midpoint(WORKS_UP_TO)) {
-            return true;
+        if is_below(memory, 0, share) && is_below(memory, size_bytes as u64, share + OVERSHOOT) {
+            break;
         }
         if began.min(memory.full_since.unwrap_or(began)).elapsed() >= MAKES_ROOM_WITHIN {
             return false;
         }
         sleep(ASK_AGAIN).await;
     }
+    true
 }

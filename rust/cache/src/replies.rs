@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::resp::{Messages, is_error, list_strings};
+use crate::resp::{Messages, is_error, list_strings, parse_word};
 use crate::watch::Watch;
 
 /// The server answers this with an error in any state of a connection.  In a transaction, EXEC then fails too.
@@ -20,8 +20,8 @@ pub enum Expected {
     Pass,
     /// Unless it is an error, hold it and all after it until the next `Confirmation`.
     Hold,
-    /// It is the reply to WAIT.
-    Confirmation,
+    /// It is the reply to WAIT for that many replicas.
+    Confirmation(usize),
     Drop,
     /// Send this error instead.
     Refusal(&'static str),
@@ -88,8 +88,11 @@ impl Output {
                 self.is_held |= !is_error(reply);
                 self.bytes.extend_from_slice(reply);
             }
-            Expected::Confirmation => {
-                let is_confirmed = reply[0] == b':' && reply != b":0\r\n";
+            Expected::Confirmation(replica_count) => {
+                let confirmations = reply
+                    .strip_prefix(b":")
+                    .and_then(|count| parse_word(count.trim_ascii()));
+                let is_confirmed = confirmations >= Some(replica_count);
                 if std::mem::take(&mut self.is_held) && !is_confirmed {
                     return Replicated::NotYet;
                 }

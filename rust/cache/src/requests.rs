@@ -8,19 +8,19 @@ use std::io;
 use std::time::Duration;
 
 use flightmode_cgroups::is_tcp_worker;
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::commands::{Command, Pop, classify};
-use crate::memory;
+use crate::memory::{self, Step};
 use crate::replies::{Expected, ExpectedReplies, TakeOutcome, UNKNOWN_COMMAND};
 use crate::resp::{Messages, write_command};
 use crate::watch::Watch;
 
 const TAKE_SCRIPT: &[u8] = include_bytes!("take.lua");
-/// If no replica confirms by then, `Watch::wait_until_safe` decides.
+/// If the replicas don't confirm by then, `Watch::wait_until_safe` decides.
 const WAIT_MS: &[u8] = b"500";
 /// The time that a worker has to record a task, before its copy is released.  A failure meanwhile repeats the task.
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
@@ -28,6 +28,8 @@ const RELEASE_AFTER: Duration = Duration::from_secs(2);
 const POLL_OTHER_LISTS: Duration = Duration::from_millis(100);
 /// This often, an idle worker looks for copies to put back.
 const POLL_COPIES: Duration = Duration::from_secs(2);
+/// A round can end at once, as when the script withholds the elements.
+const SHORTEST_ROUND: Duration = Duration::from_millis(20);
 const USUAL_BYTES: usize = 256 << 10;
 
 const FULL: &str = "-OOM the cache is nearly full, and takes no new tasks. See: flightmode explain FM857\r\n";
@@ -39,6 +41,8 @@ pub struct Requests<'a, Server> {
     expected: &'a ExpectedReplies,
     watch: &'a Watch,
     output: Vec<u8>,
+    /// None if it is unknown.
+    database: Option<u32>,
     /// In a transaction: whether it may add a task.
     transaction: Option<bool>,
     /// Whether a reply is held for a WAIT that has not been sent.
@@ -57,6 +61,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             expected,
             watch,
             output: Vec::new(),
+            database: Some(0),
             transaction: None,
             needs_wait: false,
             name: format!("{:x}", RandomState::new().hash_one(0)),
@@ -98,8 +103,15 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     }
 
     async fn pass_command(&mut self, message: &[u8]) -> io::Result<()> {
-        let command = classify(message);
-        if command == Command::Push && !self.find_room(message.len()).await? {
+        let mut command = classify(message);
+        match command {
+            // There it counts or locks, as for `cache.incr`.
+            Command::Script if self.is_at_cached_values() => command = Command::Plain,
+            Command::Select(database) => self.database = database.filter(|_| self.transaction.is_none()),
+            Command::Reset => self.database = Some(0),
+            _ => {}
+        }
+        if !self.find_room(&command, message.len()).await? {
             self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Refusal(FULL));
             return Ok(());
         }
@@ -112,7 +124,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
                 self.output.extend_from_slice(message);
                 self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Marker);
             }
-            (Command::Exec, Some(true)) | (Command::Push | Command::Add, None) => {
+            (Command::Exec, Some(true)) | (Command::Push | Command::Add | Command::Script, None) => {
                 self.transaction = None;
                 let must_wait = !self.watch.is_primary_alone();
                 self.needs_wait |= must_wait;
@@ -122,7 +134,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
                 self.transaction = None;
                 self.send(message, Expected::Pass);
             }
-            (Command::Push | Command::Add, Some(_)) => {
+            (Command::Push | Command::Add | Command::Script, Some(_)) => {
                 self.transaction = Some(true);
                 self.send(message, Expected::Pass);
             }
@@ -131,7 +143,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
                 self.transaction = Some(false);
                 self.send(message, Expected::Pass);
             }
-            (Command::Barrier, None) => {
+            (Command::Barrier | Command::Select(_), None) => {
                 self.finish_own_commands();
                 self.send(message, Expected::Pass);
             }
@@ -140,6 +152,14 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             (Command::Plain, None) | (_, Some(_)) => self.send(message, Expected::Pass),
         }
         Ok(())
+    }
+
+    fn is_at_cached_values(&self) -> bool {
+        self.database.is_some() && self.database == self.watch.servers.settings.cache_database
+    }
+
+    fn is_worker(&self) -> bool {
+        is_tcp_worker(self.client.as_ref(), &self.watch.servers.settings.worker_cgroups)
     }
 
     fn send(&mut self, message: &[u8], expected: Expected) {
@@ -156,7 +176,11 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     /// One WAIT covers all commands that the client has sent together.
     fn send_wait(&mut self) {
         if std::mem::take(&mut self.needs_wait) {
-            self.send_own(&[b"WAIT", b"1", WAIT_MS], Expected::Confirmation);
+            let replica_count = self.watch.servers.settings.count_replicas();
+            self.send_own(
+                &[b"WAIT", replica_count.to_string().as_bytes(), WAIT_MS],
+                Expected::Confirmation(replica_count),
+            );
         }
     }
 
@@ -183,13 +207,22 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         self.server.flush().await
     }
 
-    async fn find_room(&mut self, size_bytes: usize) -> io::Result<bool> {
+    async fn find_room(&mut self, command: &Command<'_>, size_bytes: usize) -> io::Result<bool> {
+        let step = match command {
+            Command::Push => Step::Push,
+            Command::Add | Command::Script => Step::Add,
+            _ => return Ok(true),
+        };
         if memory::has_ample_room(self.watch, size_bytes) {
             return Ok(true);
         }
         self.flush().await?;
-        let is_worker = is_tcp_worker(self.client.as_ref(), &self.watch.servers.settings.worker_cgroups);
-        Ok(memory::wait_for_room(self.watch, size_bytes, is_worker).await)
+        Ok(memory::wait_for_room(self.watch, step, self.is_worker(), size_bytes).await)
+    }
+
+    fn may_take(&self) -> bool {
+        let has_room = memory::may_take(self.watch, false) || memory::may_take(self.watch, self.is_worker());
+        has_room && !self.watch.is_stopping.get()
     }
 
     async fn take_element(&mut self, pop: &Pop<'_>) -> io::Result<()> {
@@ -197,29 +230,32 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         // The script's first call releases it.
         self.release_at = None;
         let deadline = pop.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        let mut has_room = memory::has_room_for_work(self.watch);
+        let mut may_take = self.may_take();
+        let mut next_round = None;
         loop {
-            let outcome = self.send_take(pop, has_room, deadline);
+            let outcome = self.send_take(pop, may_take, deadline);
             self.flush().await?;
             match self.wait_for_outcome(outcome).await? {
                 TakeOutcome::Taken(list) => {
                     self.last_list = list;
-                    self.release_at = Some(Instant::now() + RELEASE_AFTER);
+                    self.watch.last_release.set(Instant::now() + RELEASE_AFTER);
+                    self.release_at = Some(self.watch.last_release.get());
                     return Ok(());
                 }
                 TakeOutcome::Ended => return Ok(()),
-                TakeOutcome::Empty => has_room = memory::has_room_for_work(self.watch),
+                TakeOutcome::Empty => {}
             }
-            if has_room {
-                self.send_blocking_move(pop, deadline);
-            } else {
-                sleep(POLL_OTHER_LISTS).await;
+            if let Some(next_round) = next_round {
+                sleep_until(next_round).await;
             }
+            next_round = Some(Instant::now() + SHORTEST_ROUND);
+            may_take = self.may_take();
+            self.send_blocking_move(pop, deadline);
         }
     }
 
-    fn send_take(&mut self, pop: &Pop, has_room: bool, deadline: Option<Instant>) -> oneshot::Receiver<TakeOutcome> {
-        let lists = if has_room { &pop.lists[..] } else { &[] };
+    fn send_take(&mut self, pop: &Pop, may_take: bool, deadline: Option<Instant>) -> oneshot::Receiver<TakeOutcome> {
+        let lists = if may_take { &pop.lists[..] } else { &[] };
         let list_count = lists.len().to_string();
         let name = self.name.clone();
         let mut words = vec![&b"EVAL"[..], TAKE_SCRIPT, list_count.as_bytes()];
@@ -252,10 +288,18 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
 
     async fn wait_for_outcome(&mut self, outcome: oneshot::Receiver<TakeOutcome>) -> io::Result<TakeOutcome> {
         let mut next_byte = [0];
+        let outcome = tokio::select! {
+            biased;
+            Ok(0) | Err(_) = self.client.peek(&mut next_byte) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            outcome = outcome => outcome.map_err(io::Error::other)?,
+        };
+        // The client's next commands hide its end from `peek`.
         tokio::select! {
             biased;
-            Ok(0) | Err(_) = self.client.peek(&mut next_byte) => Err(io::ErrorKind::UnexpectedEof.into()),
-            outcome = outcome => outcome.map_err(io::Error::other),
+            Ok(state) = self.client.ready(Interest::READABLE) => {
+                if state.is_read_closed() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(outcome) }
+            }
+            () = std::future::ready(()) => Ok(outcome),
         }
     }
 }

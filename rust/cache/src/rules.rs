@@ -1,6 +1,6 @@
 //! Decides which server is the primary, and when a task that it has taken may be acknowledged.  Pure.
 //!
-//! A task is safe once a replica has it.  A primary without a replica must go on too.  But a primary that is cut off
+//! A task is safe once the replicas have it.  A primary without a replica must go on too.  But a primary that is cut off
 //! has no replica either, and is about to be replaced.  The Sentinels tell the two apart: the primary may work *alone*
 //! only if most of them have heard from it well after its replicas fell behind, and none is replacing it.  Losing a
 //! task then takes a second fault.
@@ -29,7 +29,7 @@ pub struct SentinelReport {
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicationReport {
     pub offset: u64,
-    /// The highest offset that a replica has confirmed.
+    /// The offset that all replicas have confirmed.  None while one is missing.
     pub replica_offset: Option<u64>,
 }
 

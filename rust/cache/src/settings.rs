@@ -12,11 +12,16 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// A subscriber sends nothing, so it would never learn that the server has given up its connection.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10));
 
 pub type ServerStream = tokio_rustls::client::TlsStream<TcpStream>;
 
@@ -33,6 +38,14 @@ pub struct Settings {
     pub account: String,
     pub refuses_above: f64,
     pub worker_cgroups: Vec<String>,
+    pub cache_database: Option<u32>,
+}
+
+impl Settings {
+    /// A task waits for all of them.  One that still follows a former primary confirms what it is about to discard.
+    pub fn count_replicas(&self) -> usize {
+        self.servers.len() - 1
+    }
 }
 
 /// The way to the servers and Sentinels.
@@ -67,6 +80,7 @@ impl Servers {
         let connect = async {
             let socket = TcpStream::connect((host, port)).await?;
             socket.set_nodelay(true)?;
+            SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
             connector.connect(name, socket).await
         };
         timeout(CONNECT_WITHIN, connect).await?

@@ -26,6 +26,8 @@ for _, owner in ipairs(redis.call('ZRANGE', DUE, '-inf', now_s, 'BYSCORE')) do
     if not copy or pcall(put_back, cmsgpack.unpack(copy)) then release(owner) end
 end
 
+-- Before a planned failover, `hand_over.py` waits until no copy is left.
+if redis.call('EXISTS', 'flightmode:taken:withheld') == 1 then return false end
 for _, list in ipairs(KEYS) do
     local element
     if destination then

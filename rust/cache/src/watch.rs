@@ -33,6 +33,9 @@ pub struct Memory {
 pub struct Watch {
     pub servers: Servers,
     pub memory: Cell<Memory>,
+    /// When the last copy that this relay has left on the server is released.
+    pub last_release: Cell<Instant>,
+    pub is_stopping: Cell<bool>,
     started: Instant,
     state: RefCell<CacheState>,
     primary: watch::Sender<Option<String>>,
@@ -46,6 +49,8 @@ impl Watch {
         let watch = Rc::new(Self {
             servers,
             memory: Cell::default(),
+            last_release: Cell::new(Instant::now()),
+            is_stopping: Cell::new(false),
             started: Instant::now(),
             state: RefCell::new(CacheState::new(sentinel_count)),
             primary: watch::Sender::new(None),
@@ -64,7 +69,7 @@ impl Watch {
     }
 
     pub fn is_primary_alone(&self) -> bool {
-        self.state.borrow().is_alone()
+        self.state.borrow().is_alone() || self.servers.settings.count_replicas() == 0
     }
 
     /// Waits until all that the primary has answered so far may be acknowledged.
@@ -131,7 +136,8 @@ impl Watch {
             let replies = link.ask(&[&[b"INFO", b"replication", b"memory"]]).await;
             let info = replies.as_ref().and_then(|replies| list_strings(&replies[0]).next());
             let info = String::from_utf8_lossy(info.unwrap_or_default());
-            self.change_state(|state| state.record_replication(asked_s, parse_replication(&info), self.now_s()));
+            let report = parse_replication(&info, self.servers.settings.count_replicas());
+            self.change_state(|state| state.record_replication(asked_s, report, self.now_s()));
             let read = |name| {
                 find_field(&info, name)
                     .and_then(|value| value.parse().ok())
@@ -165,9 +171,9 @@ impl Watch {
             }
             self.primary.send_replace(state.primary().map(str::to_owned));
         } else if state.is_alone() && !was_alone {
-            eprintln!("no replica keeps up with the primary: new tasks don't wait for one");
+            eprintln!("a replica is missing or behind: new tasks don't wait for replicas");
         } else if was_alone && !state.is_alone() {
-            eprintln!("new tasks wait for a replica again");
+            eprintln!("new tasks wait for the replicas again");
         }
     }
 }
@@ -260,11 +266,29 @@ fn find_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-fn parse_replication(info: &str) -> Option<ReplicationReport> {
+fn parse_replication(info: &str, replica_count: usize) -> Option<ReplicationReport> {
     let replicas = info.lines().filter_map(|line| line.split_once(",state=online,offset="));
-    let replica_offsets = replicas.filter_map(|(_, rest)| rest.split(',').next()?.parse().ok());
+    let offsets: Vec<u64> = replicas
+        .filter_map(|(_, rest)| rest.split(',').next()?.parse().ok())
+        .collect();
     (find_field(info, "role")? == "master").then_some(ReplicationReport {
         offset: find_field(info, "master_repl_offset")?.parse().ok()?,
-        replica_offset: replica_offsets.max(),
+        replica_offset: offsets.iter().copied().min().filter(|_| offsets.len() >= replica_count),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_replica_counts_and_a_missing_one_confirms_nothing() {
+        let info = "role:master\r\nslave0:ip=a,port=1,state=online,offset=90,lag=0\r\n\
+            slave1:ip=b,port=1,state=online,offset=70,lag=0\r\n\
+            slave2:ip=c,port=1,state=wait_bgsave,offset=0,lag=0\r\nmaster_repl_offset:99\r\n";
+        let report = parse_replication(info, 2).unwrap();
+        assert_eq!((report.offset, report.replica_offset), (99, Some(70)));
+        assert_eq!(parse_replication(info, 3).unwrap().replica_offset, None);
+        assert!(parse_replication(&info.replace("role:master", "role:slave"), 2).is_none());
+    }
 }

@@ -64,6 +64,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
         "observe_server",
         AsyncMock(side_effect=lambda at: made.next().find_server(at)),
     )
+    monkeypatch.setattr(CacheAdminClient, "withhold_tasks", AsyncMock(return_value=0))
     monkeypatch.setattr(CacheAdminClient, "read_offset", made.read_offset)
     for module in (cache, hand_over, local_node):
         monkeypatch.setattr(module, "POLL_S", 0)

@@ -114,9 +114,17 @@ sentinel failover-timeout {GROUP} 10000
 """
 
 
-def render_relay_settings(cache: CacheTopology, port: int) -> str:
+def render_relay_settings(cache: CacheTopology, port: int, eviction: str) -> str:
     """Render the relay's file."""
     sentinels = tuple(node.host for node in cache.nodes)
     servers = tuple(node.host for node in cache.servers)
-    settings = RelaySettings(port, sentinels, servers, cache.sentinel_port, cache.server_port, WORKER_CGROUPS)
+    settings = RelaySettings(
+        port,
+        sentinels,
+        servers,
+        cache.sentinel_port,
+        cache.server_port,
+        WORKER_CGROUPS,
+        cache_database=None if eviction == "noeviction" else CACHE_DATABASE,
+    )
     return json.dumps(asdict(settings)) + "\n"

@@ -49,7 +49,8 @@ def add_cache(config: Config, host: DesiredHost, bundle: HostBundle) -> DesiredH
     if host.name in cache_client_machines(config):
         units[PROXY] = cache_units.render_relay_unit()
         ports[table.port] = PROXY
-        files.append(_build_config_file(names.RELAY_SETTINGS, conf.render_relay_settings(cache, table.port), PROXY))
+        text = conf.render_relay_settings(cache, table.port, choose_eviction(config))
+        files.append(_build_config_file(names.RELAY_SETTINGS, text, PROXY))
         files.append(_build_config_file(names.RELAY_PASSWORD, f"{passwords[names.WATCHER]}\n"))
     return replace(
         host,
