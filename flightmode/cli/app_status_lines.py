@@ -22,4 +22,5 @@ def render_app_lines(status: Status) -> Iterator[Text]:
             line.append(f"; {worker.name} ")
             line.append(worker.state, _STYLES.get(worker.state, "yellow"))
             line.append(" (runs once)" if worker.runs_once else "", "dim")
+            line.append(" (no queue watched)" if worker.unwatched else "", "dim")
         yield line

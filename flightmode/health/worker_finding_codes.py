@@ -108,5 +108,24 @@ class LayersFill(Shortfall):
     hint = "flightmode explain FM887"
 
 
-WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere, WorkerStalled))
+class QueueFallsBehind(Shortfall):
+    """The oldest task of a queue has waited long, and the workers don't catch up."""
+
+    code = "FM897"
+    hint = "flightmode explain FM897"
+    level = Level.ALARM
+
+
+class TaskExhaustsMemory(Shortfall):
+    """A task was killed when memory ran out, and is set aside."""
+
+    code = "FM898"
+    hint = "flightmode explain FM898"
+    level = Level.ALARM
+
+
+WORK_STOPS: Final = frozenset(
+    kind.code
+    for kind in (WorkerCrashes, WorkerStopped, WorkerNowhere, WorkerStalled, QueueFallsBehind, TaskExhaustsMemory)
+)
 """The alarms about background work.  They say nothing about the next failover."""

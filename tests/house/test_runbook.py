@@ -19,7 +19,7 @@ from tests.house.reference import known_errors
 RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
 PAGES = sorted(RUNBOOK.glob("*.md"))
 ALL_COMMANDS = typer.main.get_command(app)
-COMMAND = re.compile(r"(?:^|`|sudo )(flightmode [^`\n|;#]+)", re.MULTILINE)
+COMMAND = re.compile(r"(?:^|`|sudo )(flightmode (?:'[^'`\n]*'|[^`\n|;#])+)", re.MULTILINE)
 NAMES_IN_RELEASES = """
     backups-destroyed certificates-and-domains clients-cant-write close-the-api disk-filling-up entry-preflight
     etcd-from-a-backup etcd-lost-two-members everything-is-gone first-aid forced-failover i-deleted-something

@@ -14,13 +14,15 @@ import redis
 
 from bench.harness.ports import free_port
 from flightmode.model.app import app_report
+from flightmode.model.app.app_report import QueuesReport
 from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
 from flightmode.parts.app.workers.queue_survey import survey_workers
 from flightmode.parts.app.workers.rules.stalls import WorkerLook
-from flightmode.parts.app.workers.stall_guard import guard_workers
+from flightmode.parts.app.workers.stall_guard import guard_workers, read_watch
 from flightmode.parts.app.workers.worker_processes import find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
 from flightmode.parts.cache.provision.credentials import account_password
+from flightmode.store import codec
 from tests.integration.cache_server import run_cache_server
 from tests.integration.old_libraries_setup import OLD_PYTHON, install_old_libraries
 from tests.integration.server_dirs import room
@@ -35,6 +37,9 @@ def work(name):
     open(f"{name}.begun", "w").close()
     while name == "long" and not os.path.exists("release"):
         time.sleep(0.1)
+    if name == "big":
+        time.sleep(1)
+        b"x" * (400 << 20)
     if name == "pipe":
         os.read(os.pipe()[0], 1)
     if name == "wakeup":
@@ -100,11 +105,19 @@ class Machine:
         self.variables["PYTHONPATH"] += f"{os.pathsep}{packages}"
         self.python = [OLD_PYTHON, "-S"]
 
-    def start_worker(self, command: str) -> None:
+    def start_worker(self, command: str, *, is_watched: bool = True) -> None:
         (self.home / "shop.py").write_text(SHOPS[command.split()[0].removesuffix(".cli")])
         argv = [*self.python, "-m", *command.split()]
         self.worker = subprocess.Popen(argv, cwd=self.home, env=self.variables, start_new_session=True)
         self.stack.callback(kill_group, self.worker)
+        if is_watched:
+            until_blocking(self._knows_queues, "the guard knows the worker's queues", 2 * WAIT_S)
+
+    def _knows_queues(self) -> bool:
+        """Look, while the clock stands still."""
+        guard_workers(self.cache_url, self.list_pids(), self.home, self.now_s)
+        worker = read_watch(self.home).workers["mail"]
+        return worker.layout is not None and not worker.silent_looks
 
     def run_code(self, code: str) -> None:
         argv = [*self.python, "-c", f"from shop import *\n{code}"]
@@ -130,11 +143,19 @@ class Machine:
     def survey(self) -> WorkerLook:
         with connect_blocking("127.0.0.1", self.port) as connection:
             connection.send_command("AUTH", self.password)
-            return survey_workers(connection, find_worker_programs(self.list_pids()))["mail"]
+            programs = find_worker_programs(self.list_pids())
+            return survey_workers(connection, programs, read_watch(self.home).layouts)["mail"]
 
     def list_pids(self) -> dict[str, list[int]]:
         children = psutil.Process(self.worker.pid).children(recursive=True)
         return {"mail": [self.worker.pid, *(child.pid for child in children)]}
+
+    def configure_celery(self, settings: str) -> None:
+        self.variables["CELERY_CONFIG_MODULE"] = "settings"
+        (self.home / "settings.py").write_text(settings)
+
+    def read_queues(self) -> QueuesReport:
+        return codec.from_data(QueuesReport, json.loads((self.home / app_report.STALLS).read_text())["queues"])
 
     def read_stall(self) -> list[str] | None:
         stall: list[str] | None = json.loads((self.home / app_report.STALLS).read_text())["workers"].get("mail")

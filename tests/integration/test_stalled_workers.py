@@ -67,8 +67,7 @@ def test_an_old_celery_whose_connections_die_in_silence_is_restarted_and_does_it
 
 
 def test_a_celery_that_no_longer_consumes_a_renamed_queue_is_restarted(machine: Machine) -> None:
-    machine.variables["CELERY_CONFIG_MODULE"] = "settings"
-    (machine.home / "settings.py").write_text("task_default_queue = 'default'")
+    machine.configure_celery("task_default_queue = 'default'")
     machine.start_worker(CELERY)
     machine.run_code(
         "task.apply_async(['stray'], queue='nobody'); task.apply_async(['later'], countdown=3000); send('a')"
@@ -111,8 +110,7 @@ def test_a_task_that_waits_on_a_pipe_gets_no_signal(machine: Machine, task: str)
         machine.variables["INHERITS"] = "1"
     if task == "helper":
         # Only the settings name the pool, so the task's own process looks like one of prefork.
-        machine.variables["CELERY_CONFIG_MODULE"] = "settings"
-        (machine.home / "settings.py").write_text("worker_pool = 'solo'")
+        machine.configure_celery("worker_pool = 'solo'")
     machine.start_worker(CELERY)
     machine.run_code(f"send('{task}')")
     machine.wait_for(f"{task}.begun")
@@ -135,8 +133,7 @@ def test_an_idle_pool_of_several_processes_is_recognized(machine: Machine) -> No
 
 
 def test_a_rate_limit_is_reported_and_not_defeated(machine: Machine) -> None:
-    machine.variables["CELERY_CONFIG_MODULE"] = "settings"
-    (machine.home / "settings.py").write_text("task_default_rate_limit = '1/h'")
+    machine.configure_celery("task_default_rate_limit = '1/h'")
     machine.start_worker(CELERY)
     machine.run_code("for number in range(10): send(str(number))")
     machine.wait_for("0.done")

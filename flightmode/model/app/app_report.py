@@ -1,9 +1,9 @@
 """What a machine reports about its release, its workers, and the files that only it has."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Final
+from typing import ClassVar, Final, Self
 
 from flightmode.model.app import app_paths
 from flightmode.model.app.task_counts import TaskReport
@@ -87,6 +87,64 @@ class StallState(StrEnum):
     """It may be busy, so it is left alone."""
 
 
+class KilledTaskState(StrEnum):
+    """Where a task is that was killed when memory ran out."""
+
+    ASIDE = "aside"
+    """Flightmode has set it aside, and will try it again."""
+    STAYS_ASIDE = "stays-aside"
+    FAILED = "failed"
+    """RQ keeps it among its failed jobs."""
+
+
+@dataclass(frozen=True, slots=True)
+class KilledTask:
+    """A task that was killed when memory ran out."""
+
+    queue: str
+    name: str
+    id: str
+    state: str
+    """A `KilledTaskState`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LateQueue:
+    """A queue that has fallen behind."""
+
+    queue: str
+    age_s: float
+    """The least time for which its oldest task has waited."""
+    length: int
+
+
+@dataclass(frozen=True, slots=True)
+class QueuesReport:
+    """The queues of a machine's workers."""
+
+    MOST_ITEMS: ClassVar[int] = 5
+
+    late: tuple[LateQueue, ...] = ()
+    killed: tuple[KilledTask, ...] = ()
+    unwatched: tuple[str, ...] = ()
+    """The workers whose queues are unknown."""
+    short_of_memory: tuple[str, ...] = ()
+    """The workers that have just lost a process of their pool when memory ran out."""
+
+    def shorten(self) -> Self:
+        """Return a report that fits into a heartbeat, whatever names the application has chosen."""
+
+        def cut(text: str) -> str:
+            return text.encode(errors="replace").decode()[:100]
+
+        late = (replace(queue, queue=cut(queue.queue)) for queue in self.late[: self.MOST_ITEMS])
+        killed = (
+            KilledTask(cut(task.queue), cut(task.name), cut(task.id), cut(task.state))
+            for task in self.killed[: self.MOST_ITEMS]
+        )
+        return replace(self, late=tuple(late), killed=tuple(killed))
+
+
 @dataclass(frozen=True, slots=True)
 class WorkerReport:
     """One worker on one machine."""
@@ -100,6 +158,8 @@ class WorkerReport:
     stall: str = ""
     """A `StallState`, or empty."""
     stalled_queue: str = ""
+    is_unwatched: bool = False
+    """Whether it runs, and its queues are unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +222,8 @@ class AppReport:
     """None: there is no recent scan, as on a machine that runs no image."""
     tasks: TaskReport | None = None
     """None: they are not counted, because the last switch is long ago, or there are no workers."""
+    late_queues: tuple[LateQueue, ...] = ()
+    killed_tasks: tuple[KilledTask, ...] = ()
 
 
 def remove_beat_schedule(command: str) -> str:

@@ -186,6 +186,8 @@ class StatusWorker:
     no such unit; `unknown`."""
     runs_once: bool | None
     """null: unknown."""
+    unwatched: bool = False
+    """Whether it runs, but its queues are unknown, so that a stall or a backlog would go unnoticed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ Watching
   - Crashes: systemd restarts a worker after any exit, and `worker_exit_lease.sh` records the exit.  The proxy calls
     `AppWatcher.read_report`, and sends the result to the nodes.  There, `check_workers` turns it into findings.
   - Stalls: a timer runs `guard_workers` every minute.  It restarts a worker that is idle while a task waits for it.
+    The same look finds queues that fall behind, and sets aside a Celery task that keeps exhausting the memory.
   - Failed tasks: for ten minutes after a switch, a unit runs `machine/count_tasks.py` on the workers' log.  The proxy
     sends the counts to the nodes, and `deploy/rules/task_comparison.py` judges the release by them.
   - A hung web server: the proxy's `WebServerGuard` has it restarted if it answers nothing beside a healthy database.
@@ -49,9 +50,10 @@ The stored state (`model/app/app_report.py` has the names)
     UNIT/intended                the worker was asked to exit, so its next exit is no crash
     UNIT/running                 the singleton runs on this machine
   /run/flightmode-leases/        the proxy's files: each singleton's deadline, `boot.hold`, and `web.restart`
-  /run/flightmode-stall-guard/   each worker's `StallHistory`, and the report for the proxy
+  /run/flightmode-stall-guard/   each worker's `StallHistory`, the `QueueWatch`, and the report for the proxy
   /run/flightmode-task-counts/   the counts of the last minute's tasks
-  The table flightmode.leases has a row for each singleton.  Nothing else outlasts a boot.
+  The table flightmode.leases has a row for each singleton.  In the cache, the list `flightmode:aside:QUEUE` has the
+  tasks that are set aside, and `flightmode:trial:TAG` marks one that was put back.  Nothing else outlasts a boot.
 
 After a crash or a boot
   If a deploy dies, workers may stay paused.  The proxy reports that, and the next deploy or the cluster's catch-up
@@ -66,6 +68,8 @@ Reading order
   lease_keeper.py      a singleton's lease, which uses lease_table.py and lease_deadline_file.py
   local_app_state.py   the proxy's report on the release, the workers and the files
   stall_guard.py       stalled workers, which uses worker_processes.py and queue_survey.py
+  queue_watch.py       old and killed tasks, which uses task_lists.py
+  queue_layouts.py     where a worker's queues are, which uses celery_control.py
   web_server_guard.py  a hung web server
   rules/               the decisions, as pure functions
   provision/           the script, the timers and the units that all this needs on a machine

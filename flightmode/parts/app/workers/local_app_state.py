@@ -5,6 +5,7 @@ application can write most of the files that are read here, so none of them is t
 """
 
 import json
+import math
 import os
 import re
 import stat
@@ -14,13 +15,22 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.app import app_paths, app_report, task_counts
-from flightmode.model.app.app_report import AppReport, LayersReport, LocalFiles, StallState
+from flightmode.model.app.app_report import (
+    AppReport,
+    LayersReport,
+    LocalFiles,
+    QueuesReport,
+    StallState,
+    WorkerReport,
+    WorkerState,
+)
 from flightmode.parts.app.workers.rules.crashes import WorkerFacts, assess_worker, parse_exits
 from flightmode.parts.app.workers.rules.hung_web_server import RESTART_REPORTED_S
 from flightmode.parts.app.workers.rules.layers import UNTRUSTED_JSON_FAULTS, parse_layer_scan, parse_local_files
 from flightmode.parts.app.workers.rules.task_results import parse_task_result
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
+from flightmode.store import codec
 
 _UNIT: Final = re.compile(r"/flightmode-(?:app|worker-([a-z0-9_-]+))\.service(?:/|$)", re.M)
 _WEB: Final = ""
@@ -74,6 +84,7 @@ class AppWatcher:
         self.web_process = oldest[_WEB][0] if _WEB in oldest else None
         is_held = path_exists(self._resolve_path(app_paths.BOOT_HOLD))
         stalls = self._read_stalls(now_s)
+        queues = self._read_queues(now_s)
         workers = []
         for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
             name = unit.stem.removeprefix("flightmode-worker-")
@@ -91,7 +102,8 @@ class AppWatcher:
                 is_paused=os.path.lexists(f"{runtime_dir}{app_report.PAUSED}"),
             )
             stall, queue = stalls.get(name, ("", ""))
-            workers.append(replace(assess_worker(facts, now_s), stall=stall, stalled_queue=queue))
+            worker = replace(assess_worker(facts, now_s), stall=stall, stalled_queue=queue)
+            workers.append(_add_queue_facts(worker, queues))
         restarted_s = self.read_web_restart_s()
         was_web_restarted = restarted_s is not None and now_s - restarted_s < RESTART_REPORTED_S
         return AppReport(
@@ -102,6 +114,8 @@ class AppWatcher:
             is_held=is_held,
             layers=self._read_layer_scan(now_s),
             tasks=self._read_task_counts(release, now_s),
+            late_queues=queues.late,
+            killed_tasks=queues.killed,
         )
 
     def _find_oldest_processes(self) -> dict[str, tuple[int, bytes]]:
@@ -132,6 +146,16 @@ class AppWatcher:
         except OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
             return {}
 
+    def _read_queues(self, now_s: float) -> QueuesReport:
+        try:
+            text = _read_untrusted(self._resolve_path(f"/run/{app_report.STALL_RUNTIME}/{app_report.STALLS}"))
+            report = json.loads(text)
+            queues = codec.load_if_readable(QueuesReport, json.dumps(report["queues"])) or QueuesReport()
+            is_sound = all(math.isfinite(late.age_s) and 0 <= late.length < 2**32 for late in queues.late)
+            return queues.shorten() if is_sound and now_s - report["at_s"] < _STALLS_MAX_AGE_S else QueuesReport()
+        except (OSError, *UNTRUSTED_JSON_FAULTS):
+            return QueuesReport()
+
     def _read_task_counts(self, release: str, now_s: float) -> task_counts.TaskReport | None:
         current = self._resolve_path(app_paths.CURRENT)
         try:
@@ -156,6 +180,13 @@ class AppWatcher:
             return parse_layer_scan(text, now_s, lambda pid: path_exists(self._resolve_path(f"/proc/{pid}")))
         except OSError:
             return None
+
+
+def _add_queue_facts(worker: WorkerReport, queues: QueuesReport) -> WorkerReport:
+    if worker.state != WorkerState.RUNNING:
+        return worker
+    why = "lost a process when memory ran out" if worker.name in queues.short_of_memory else ""
+    return replace(worker, why=worker.why or why, is_unwatched=worker.name in queues.unwatched)
 
 
 def _read_untrusted(path: Path) -> str:

@@ -1,6 +1,7 @@
 """Checks this machine's workers once, and signals those that have stalled, so that systemd starts them again.
 
-`worker_processes.py` and `queue_survey.py` collect the evidence, and `rules/stalls.py` decides.
+`worker_processes.py` and `queue_survey.py` collect the evidence, and `rules/stalls.py` decides.  The same look
+serves `queue_watch.py`, which finds the queues, their age, and the tasks that exhaust the memory.
 
 A timer runs `daemon/stall_guard.py` every minute, as the application's user and in its sandbox.  That user has the
 cache's password and may signal its own processes, so no new privilege is needed.  The proxy reads the report, and does
@@ -12,19 +13,22 @@ import os
 import signal
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 from flightmode.model.app import app_report
-from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.queue_survey import identify_primary, survey_workers
+from flightmode.parts.app.workers.queue_watch import QueueWatch, update_queues, update_workers
 from flightmode.parts.app.workers.rules.stalls import Remedy, StallHistory, WorkerLook, decide_remedy, describe_stall
-from flightmode.parts.app.workers.worker_processes import WorkerProgram, find_worker_programs
+from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_memory_kills, find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 from flightmode.store import codec
 
+WATCH_FILE: Final = "queues.json"
 _ANSWER_S: Final = 10.0
 _SIGNALS: Final = {Remedy.TERMINATE: signal.SIGTERM, Remedy.KILL: signal.SIGKILL}
 
@@ -32,12 +36,9 @@ _SIGNALS: Final = {Remedy.TERMINATE: signal.SIGTERM, Remedy.KILL: signal.SIGKILL
 def guard_workers(cache_url: str, pids: Mapping[str, Collection[int]], directory: Path, now_s: float) -> list[str]:
     """Check each worker, and apply the remedy.  `now_s` is the uptime.  Returns lines for the log.  Raises OSError."""
     programs = {program.name: program for program in find_worker_programs(pids)}
-    log = []
-    try:
-        looks = _look_at_workers(cache_url, list(programs.values())) if programs else {}
-    except OSError as failure:
-        looks = {}
-        log.append(f"the workers are not judged, because the cache does not serve: {failure}")
+    log: list[str] = []
+    watch, looks = _look_at_workers(cache_url, read_watch(directory), pids, programs, now_s, log)
+    write_public(directory / WATCH_FILE, codec.dump(watch).decode())
     stalls = {}
     for name in sorted({*programs, *(path.stem for path in directory.glob("*.history"))}):
         path = directory / f"{name}.history"
@@ -53,16 +54,41 @@ def guard_workers(cache_url: str, pids: Mapping[str, Collection[int]], directory
             log.append(f"the worker {name} is idle, but takes no tasks: sending {_SIGNALS[remedy].name}")
             with suppress(ProcessLookupError):
                 os.kill(programs[name].pid, _SIGNALS[remedy])
-    write_public(directory / app_report.STALLS, json.dumps({"at_s": now_s, "workers": stalls}))
+    report = {"at_s": now_s, "workers": stalls, "queues": codec.to_data(watch.report)}
+    write_public(directory / app_report.STALLS, json.dumps(report))
     return log
 
 
-def _look_at_workers(cache_url: str, programs: list[WorkerProgram]) -> dict[str, WorkerLook]:
+def read_watch(directory: Path) -> QueueWatch:
+    """Return what the earlier looks have learned about the queues."""
+    path = directory / WATCH_FILE
+    watch = codec.load_if_readable(QueueWatch, path.read_bytes()) if path_exists(path) else None
+    return watch or QueueWatch()
+
+
+def _look_at_workers(
+    cache_url: str,
+    before: QueueWatch,
+    names: Collection[str],
+    programs: Mapping[str, WorkerProgram],
+    now_s: float,
+    log: list[str],
+) -> tuple[QueueWatch, dict[str, WorkerLook]]:
+    """If the cache fails midway, return what is known by then."""
     address = urlsplit(cache_url)
-    with connect_blocking(address.hostname or "", address.port or 0) as connection:
-        connection.link.settimeout(_ANSWER_S)
-        connection.send_command("AUTH", address.password or "")
-        return survey_workers(connection, programs)
+    watch = replace(before, memory_kills=count_memory_kills())
+    looks: dict[str, WorkerLook] = {}
+    try:
+        with connect_blocking(address.hostname or "", address.port or 0) as connection:
+            connection.link.settimeout(_ANSWER_S)
+            connection.send_command("AUTH", address.password or "")
+            identify_primary(connection)
+            watch = update_workers(connection, watch, names, programs, now_s)
+            looks = survey_workers(connection, list(programs.values()), watch.layouts)
+            watch = update_queues(connection, before, watch, now_s, log)
+    except OSError as failure:
+        log.append(f"the queues are not judged, because the cache does not serve: {failure}")
+    return watch, looks
 
 
 def _read_history(path: Path) -> StallHistory:

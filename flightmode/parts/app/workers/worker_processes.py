@@ -31,6 +31,10 @@ _RETITLED_CELERY: Final = re.compile(r"\[celeryd: .*?\((.*)\)")
 _PIPE_WAITS: Final = frozenset(("pipe_read", "anon_pipe_read"))
 _FORKED_WITHOUT_EXEC: Final = 0x40
 """PF_FORKNOEXEC, among the flags in /proc/PID/stat."""
+_SPAWNED: Final = re.compile(r" --billiard-fork$|^\[celeryd: .*:SpawnPoolWorker-")
+"""A pool's process with `worker_pool_start_method = "spawn"`, without and with setproctitle."""
+_TRACKER: Final = re.compile(r"from (?:billiard|multiprocessing)\.(?:semaphore|resource)_tracker import main")
+"""Such a pool also has this process, which runs no tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +53,11 @@ class WorkerProgram:
     """How many of them do something else.  The rest read a pipe that may be a task's own."""
     is_alone: bool
     """False if its unit has another program, which systemd would stop along with it."""
+
+    @property
+    def identity(self) -> str:
+        """Unlike a pid, it is never used again."""
+        return f"{self.pid} {self.start_ticks}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +110,31 @@ def find_worker_programs(pids: Mapping[str, Collection[int]]) -> list[WorkerProg
     return [program for program in programs if program is not None]
 
 
+def read_inner_pid(pid: int) -> int | None:
+    """Return the pid that a process has in its own container, or None if it has exited."""
+    try:
+        status = Path("/proc", str(pid), "status").read_text(errors="replace")
+    except FileNotFoundError, ProcessLookupError:
+        return None
+    pids = re.search(r"(?m)^NSpid:(.*)", status)
+    return int(pids[1].split()[-1]) if pids else pid
+
+
+def count_page_faults(pid: int, *, of_ended_children: bool = False) -> int:
+    """Return minor page faults as getrusage(2) gives them to the process itself, or -1 if it has exited."""
+    try:
+        fields = Path("/proc", str(pid), "stat").read_bytes().rpartition(b")")[2].split()
+        return int(fields[8 if of_ended_children else 7])
+    except FileNotFoundError, ProcessLookupError:
+        return -1
+
+
+def count_memory_kills() -> int:
+    """Return how many processes the kernel has killed since the boot, for lack of memory in the machine or a slice."""
+    count = re.search(r"(?m)^oom_kill (\d+)", Path("/proc/vmstat").read_text())
+    return int(count[1]) if count else 0
+
+
 def _is_wrapper(process: _Process) -> bool:
     """A shell that runs a script has the script's name, so its first word counts too."""
     return process.program in _WRAPPERS or os.path.basename(process.command.partition(" ")[0]) in SHELLS
@@ -120,6 +154,7 @@ def _find_program(name: str, processes: list[_Process]) -> WorkerProgram | None:
         if library is None or root.is_suspended:
             continue
         children = [process for process in processes if process.parent_pid == root.pid]
+        children = [child for child in children if not _TRACKER.search(child.command)]
         # A task that waits for a subprocess reads a pipe too.
         readers = [child for child in children if child.is_fork_reading_pipe and child.pid not in parents.values()]
         return WorkerProgram(
@@ -213,12 +248,13 @@ def _read_processes(pids: Collection[int]) -> Iterator[_Process]:
         if fields[0] == "Z":
             continue
         title = _RETITLED_CELERY.match(" ".join(words))
+        is_fork = bool(int(fields[6]) & _FORKED_WITHOUT_EXEC) or bool(_SPAWNED.search(" ".join(words)))
         yield _Process(
             pid,
             parent_pid=int(fields[1]),
             program=program,
             start_ticks=int(fields[19]),
             is_suspended=fields[0] in "Tt",
-            is_fork_reading_pipe=bool(int(fields[6]) & _FORKED_WITHOUT_EXEC) and waits_in in _PIPE_WAITS,
+            is_fork_reading_pipe=is_fork and waits_in in _PIPE_WAITS,
             command=f"celery {title[1]}" if title else shlex.join(words),
         )

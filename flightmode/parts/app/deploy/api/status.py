@@ -47,7 +47,9 @@ def _describe_machine(machine: AppMachine, expected_workers: tuple[str, ...]) ->
     default_state = "unknown" if report is None else "missing"
     workers = {name: StatusWorker(name=name, state=default_state, runs_once=None) for name in expected_workers}
     for worker in report.workers if report else ():
-        workers[worker.name] = StatusWorker(name=worker.name, state=worker.state, runs_once=worker.runs_once)
+        workers[worker.name] = StatusWorker(
+            name=worker.name, state=worker.state, runs_once=worker.runs_once, unwatched=worker.is_unwatched
+        )
     files = report and report.files
     return StatusAppMachine(
         name=machine.name,

@@ -3,15 +3,30 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
+from typing import Final
 
 from flightmode.health import worker_finding_codes as codes
 from flightmode.health.customer_impact import is_rolling_out
 from flightmode.health.facts import SILENT_S, CustomerEvidence, HealthFacts
 from flightmode.health.finding import Finding
-from flightmode.model.app.app_report import AppReport, LocalFiles, StallState, WorkerReport, WorkerState
+from flightmode.model.app.app_report import (
+    AppReport,
+    KilledTaskState,
+    LocalFiles,
+    StallState,
+    WorkerReport,
+    WorkerState,
+)
 from flightmode.model.app.releases import OrderKind, ReleasesRecord
+from flightmode.model.text.format_duration import humanize_duration
 from flightmode.model.text.plural import format_count
 from flightmode.model.text.printable import escape_unprintable
+
+_KILLED_TASK_OUTCOMES: Final[Mapping[str, str]] = {
+    KilledTaskState.ASIDE: "Flightmode has set it aside, and will try it again",
+    KilledTaskState.STAYS_ASIDE: "Flightmode has tried it again, and now keeps it aside",
+    KilledTaskState.FAILED: "RQ keeps it among its failed jobs",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +70,7 @@ def check_workers(facts: HealthFacts) -> Iterator[Finding]:
             text = f"the state of the workers on {machine.name} is unknown: {machine.why_unknown}"
             yield codes.WorkersUnseen.build_finding(text, machine.name)
     yield from _check_duplicate_workers(facts.evidence.expected.run_once, deployed)
+    yield from _check_queues(list(deployed.values()))
     # A machine that has not reported yet may be the one that does the work.
     if facts.evidence.listened_s >= SILENT_S or all(machine.report for machine in machines):
         workers = [worker for report in deployed.values() for worker in report.workers]
@@ -108,6 +124,21 @@ def _check_stall(machine: str, worker: WorkerReport) -> Iterator[Finding]:
     elif worker.stall == StallState.UNEXPLAINED:
         text = f"tasks wait in {queue}, and none is taken: {subject} may be busy, so it is not restarted"
         yield codes.TasksWait.build_finding(text, machine)
+
+
+def _check_queues(reports: Sequence[AppReport]) -> Iterator[Finding]:
+    """The machines share their queues, so each queue and each task has one finding."""
+    by_age = sorted((late for report in reports for late in report.late_queues), key=attrgetter("age_s"))
+    for queue, late in sorted({late.queue: late for late in by_age}.items()):
+        text = (
+            f"the queue {escape_unprintable(queue)} falls behind: it has {format_count(late.length, 'task')}, "
+            f"and the oldest has waited {humanize_duration(late.age_s)}"
+        )
+        yield codes.QueueFallsBehind.build_finding(text)
+    for task in {task.id: task for report in reports for task in report.killed_tasks}.values():
+        subject = escape_unprintable(f"the task {task.name} ({task.id}) of the queue {task.queue}")
+        outcome = _KILLED_TASK_OUTCOMES.get(task.state, "it waits")
+        yield codes.TaskExhaustsMemory.build_finding(f"{subject} was killed when memory ran out: {outcome}")
 
 
 def _check_duplicate_workers(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:

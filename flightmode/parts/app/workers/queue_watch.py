@@ -1,0 +1,194 @@
+"""Follows the workers' queues from look to look: where they are, how old their tasks are, and which tasks get killed.
+
+`rules/backlogs.py` and `rules/memory_kills.py` decide.  Every machine watches its own workers' queues, so two of them
+may decide the same move.  The second one then finds the task gone.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from flightmode.model.app.app_report import KilledTask, LateQueue, QueuesReport
+from flightmode.parts.app.workers.queue_layouts import QueueLayout, learn_layouts
+from flightmode.parts.app.workers.rules.backlogs import Backlog, extend_backlog
+from flightmode.parts.app.workers.rules.crashes import KILLED_S
+from flightmode.parts.app.workers.rules.memory_kills import KillHistory, ReturnedTask, decide_moves
+from flightmode.parts.app.workers.task_lists import TaskLists
+from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_page_faults
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
+
+_UNWATCHED_LOOKS: Final = 3
+"""A worker that has not told its queues at so many looks is reported.  After that, only every tenth look searches."""
+_ABSENT_S: Final = 600.0
+"""How long the queues of a worker that does not run are still watched."""
+_FAILED_JOB_S: Final = 86400.0
+
+
+@dataclass(frozen=True, slots=True)
+class WatchedWorker:
+    """What is remembered of one worker."""
+
+    process: str = ""
+    """Empty while its unit runs no known library."""
+    child_faults: int = 0
+    """The page faults of its ended children.  It shows a child that began and died between two looks."""
+    ran_s: float = 0.0
+    layout: QueueLayout | None = None
+    silent_looks: int = 0
+    """At how many looks in a row this process has not told its layout."""
+    lost_child_s: float | None = None
+    """When a process of Celery's pool was last gone after a kill for lack of memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class WatchedQueue:
+    """What is remembered of one queue."""
+
+    backlogs: dict[str, Backlog] = field(default_factory=dict)
+    """By the key of each list that has tasks."""
+    kills: KillHistory = field(default_factory=KillHistory)
+    failed_jobs: tuple[tuple[float, KilledTask], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class QueueWatch:
+    """What is remembered between looks."""
+
+    workers: dict[str, WatchedWorker] = field(default_factory=dict)
+    queues: dict[str, WatchedQueue] = field(default_factory=dict)
+    memory_kills: int | None = None
+    """The kernel's count at the last look."""
+    report: QueuesReport = field(default_factory=QueuesReport)
+
+    @property
+    def layouts(self) -> dict[str, QueueLayout]:
+        return {name: worker.layout for name, worker in self.workers.items() if worker.layout}
+
+
+def update_workers(
+    connection: BlockingCacheConnection,
+    before: QueueWatch,
+    names: Collection[str],
+    programs: Mapping[str, WorkerProgram],
+    now_s: float,
+) -> QueueWatch:
+    """Learn the layouts that are not known yet.  `names` has every unit with a process.  Raises OSError."""
+    workers = {}
+    asked = []
+    may_scan = False
+    for name in {*names, *before.workers}:
+        worker = before.workers.get(name, WatchedWorker())
+        program = programs.get(name)
+        process = program.identity if program else ""
+        is_known = process == worker.process and not worker.silent_looks
+        silent_looks = 1 + (worker.silent_looks if process == worker.process else 0)
+        worker = replace(worker, process=process)
+        if program is not None:
+            worker = replace(worker, ran_s=now_s, child_faults=count_page_faults(program.pid, of_ended_children=True))
+        layout = worker.layout
+        if layout and (now_s - worker.ran_s >= _ABSENT_S or (program and program.library != layout.library)):
+            layout = None
+        if program is None or program.library != "celery" or not is_known:
+            worker = replace(worker, layout=layout and replace(layout, rq_states=()), silent_looks=silent_looks)
+            is_due = silent_looks <= _UNWATCHED_LOOKS or silent_looks % 10 == 0
+            # Celery logs an error for each question that it can't decode.
+            if program is not None and (is_due or program.library != "celery"):
+                asked.append(program)
+                may_scan |= is_due
+        if name in names or worker.layout:
+            workers[name] = worker
+    layouts = learn_layouts(connection, asked, list(programs.values()), before.layouts, may_scan=may_scan)
+    for name, layout in layouts.items():
+        # A Celery that consumes nothing has stalled already, and its predecessor's queues are the better answer.
+        if layout.queues or layout.library != "celery":
+            workers[name] = replace(workers[name], layout=layout, silent_looks=0)
+    return replace(before, workers=workers)
+
+
+def update_queues(
+    connection: BlockingCacheConnection, before: QueueWatch, watch: QueueWatch, now_s: float, log: list[str]
+) -> QueueWatch:
+    """Look at each queue, move its killed tasks, and build the report.  Adds the moves to `log`.  Raises OSError."""
+    has_memory_run_out = before.memory_kills not in (None, watch.memory_kills)
+    workers = dict(watch.workers)
+    lists: dict[str, TaskLists] = {}
+    hit_queues = set()
+    for name, worker in watch.workers.items():
+        if (layout := worker.layout) is None:
+            continue
+        earlier = before.workers.get(name, worker)
+        has_lost_process = (earlier.process, earlier.child_faults) != (worker.process, worker.child_faults)
+        is_hit = has_memory_run_out and has_lost_process
+        if is_hit and layout.is_prefork and earlier.process == worker.process:
+            workers[name] = replace(worker, lost_child_s=now_s)
+        for queue in layout.queues:
+            address = f"{layout.database} {layout.list_keys(queue)[0]}"
+            lists[address] = TaskLists(connection, layout, queue)
+            hit_queues |= {address} if is_hit else set()
+    queues = {}
+    late: list[LateQueue] = []
+    killed: list[KilledTask] = []
+    for address, own in lists.items():
+        connection.send_command("SELECT", str(own.layout.database))
+        watched, returned = _extend_backlogs(own, before.queues.get(address, WatchedQueue()), now_s)
+        if own.layout.library == "celery":
+            returned = [*returned, *own.list_retaken_tasks()] if address in hit_queues else []
+            watched = replace(watched, kills=_move_tasks(own, watched.kills, returned, now_s, log))
+            killed += (KilledTask(own.queue, task.name, task.id, state.value) for task, state in own.list_aside())
+        elif own.layout.library == "rq":
+            watched = _update_failed_jobs(own, watched, now_s, is_hit=address in hit_queues)
+            killed += (job for _, job in watched.failed_jobs)
+        if ages_s := [backlog.age_s for backlog in watched.backlogs.values() if backlog.is_behind]:
+            length = sum(backlog.paces[-1].length for backlog in watched.backlogs.values())
+            late.append(LateQueue(own.queue, max(ages_s), length))
+        queues[address] = watched
+    return replace(watch, workers=workers, queues=queues, report=_build_report(workers, late, killed, now_s))
+
+
+def _extend_backlogs(lists: TaskLists, watched: WatchedQueue, now_s: float) -> tuple[WatchedQueue, list[ReturnedTask]]:
+    backlogs = {}
+    returned = []
+    for key in lists.layout.list_keys(lists.queue):
+        before = watched.backlogs.get(key)
+        look, redelivered = lists.read_list(key, before.newest if before else "")
+        returned += redelivered
+        if look is not None:
+            backlogs[key] = extend_backlog(before, look, now_s)
+    return replace(watched, backlogs=backlogs), returned
+
+
+def _move_tasks(
+    lists: TaskLists, before: KillHistory, returned: Sequence[ReturnedTask], now_s: float, log: list[str]
+) -> KillHistory:
+    history, moves = decide_moves(before, returned, lists.list_aside(), now_s)
+    try:
+        for task in moves.set_aside:
+            if lists.set_aside(task, is_alone=moves.is_alone):
+                log.append(f"set aside the task {task.name!r} ({task.id!r}): it is killed when memory runs out")
+        if moves.put_back and lists.put_back(moves.put_back):
+            log.append(f"put back the task {moves.put_back.name!r} ({moves.put_back.id!r}), to try it again")
+    except OSError as failure:
+        log.append(f"a task of the queue {lists.queue!r} could not be moved: {failure}")
+        return before
+    return history
+
+
+def _update_failed_jobs(lists: TaskLists, watched: WatchedQueue, now_s: float, *, is_hit: bool) -> WatchedQueue:
+    """RQ itself sets a killed job aside, among its failed jobs."""
+    first_looks_s = dict.fromkeys(lists.list_killed_jobs() if is_hit else (), now_s)
+    first_looks_s |= {job: at_s for at_s, job in watched.failed_jobs}
+    recent = ((at_s, job) for job, at_s in first_looks_s.items() if now_s - at_s < _FAILED_JOB_S)
+    jobs = [(at_s, job) for at_s, job in recent if lists.is_job_failed(job.id)]
+    return replace(watched, failed_jobs=tuple(jobs[: QueuesReport.MOST_ITEMS]))
+
+
+def _build_report(
+    workers: Mapping[str, WatchedWorker], late: list[LateQueue], killed: list[KilledTask], now_s: float
+) -> QueuesReport:
+    losses_s = {name: worker.lost_child_s for name, worker in workers.items() if worker.lost_child_s is not None}
+    return QueuesReport(
+        late=tuple(late),
+        killed=tuple(killed),
+        unwatched=tuple(sorted(name for name, worker in workers.items() if worker.silent_looks >= _UNWATCHED_LOOKS)),
+        short_of_memory=tuple(sorted(name for name, at_s in losses_s.items() if now_s - at_s < KILLED_S)),
+    ).shorten()

@@ -1,0 +1,119 @@
+-- The actions of task_lists.py.  ARGV has the action's name and its arguments.  Each returns a flat list.
+local aside, unacked, unacked_index = KEYS[1], KEYS[2], KEYS[3]
+local actions = {}
+
+local function text(value)
+    return type(value) == 'string' and value:sub(1, 100) or ''
+end
+
+-- Returns a Celery message's delivery tag, id, name and ETA, which are empty for anything else.
+local function describe(message)
+    local is_valid, fields = pcall(function()
+        local decoded = cjson.decode(message)
+        local headers = decoded.headers
+        return {text(decoded.properties.delivery_tag), text(headers.id), text(headers.task), text(headers.eta)}
+    end)
+    return is_valid and fields or {'', '', '', ''}
+end
+
+local function is_redelivered(message)
+    return message:find('"redelivered": true', 1, true) or message:find('"redelivered":true', 1, true)
+end
+
+local function append(list, values)
+    for _, value in ipairs(values) do list[#list + 1] = value end
+end
+
+-- An unacknowledged entry is the JSON list of the message, its exchange and its routing key.
+local function read_unacked(tag)
+    return (redis.call('HGET', unacked, tag) or ''):match('^%[(.*), ?"[^"]*", ?"([^"]*)"%]$')
+end
+
+local function find_message(key, tag, count)
+    for _, message in ipairs(redis.call('LRANGE', key, 0, count - 1)) do
+        if message:find(tag, 1, true) and describe(message)[1] == tag then return message end
+    end
+end
+
+local function trial_key(tag)
+    return 'flightmode:trial:' .. tag
+end
+
+-- Returns the length, the newest task's digest, and the oldest task's ETA.  Only Celery adds tasks on the left.
+function actions.summarize(key, library)
+    if redis.call('TYPE', key).ok ~= 'list' then return {0, '', ''} end
+    local newest = redis.call('LINDEX', key, library == 'celery' and 0 or -1)
+    local eta = library == 'celery' and describe(redis.call('LINDEX', key, -1))[4] or ''
+    return {redis.call('LLEN', key), redis.sha1hex(newest), eta}
+end
+
+-- Reads one page, from the newest task on.  Returns how many tasks are left up to the one with this digest, or -1 if
+-- the next page may have it.  The redelivered tasks before it follow.
+function actions.search(key, library, digest, skipped)
+    local first, last = tonumber(skipped), skipped + @page:d@ - 1
+    if library ~= 'celery' then first, last = -last - 1, -first - 1 end
+    local page = redis.call('LRANGE', key, first, last)
+    local result = {#page == @page:d@ and -1 or 0}
+    for number = 1, #page do
+        local message = page[library == 'celery' and number or #page + 1 - number]
+        if digest ~= '' and redis.sha1hex(message) == digest then
+            result[1] = redis.call('LLEN', key) - skipped - number + 1
+            break
+        end
+        if is_redelivered(message) then append(result, describe(message)) end
+    end
+    return result
+end
+
+function actions.list_retaken(queue)
+    local result = {}
+    local held = redis.call('ZREVRANGE', unacked_index, 0, 999, 'WITHSCORES')
+    for number = 1, #held, 2 do
+        local message, routing_key = read_unacked(held[number])
+        if routing_key == queue and is_redelivered(message) then
+            append(result, describe(message))
+            append(result, {held[number + 1]})
+        end
+    end
+    return result
+end
+
+function actions.list_aside()
+    local result = {}
+    local messages = redis.call('LRANGE', aside, -@most_aside:d@, -1)
+    for number = #messages, 1, -1 do
+        local tag, id, name = unpack(describe(messages[number]))
+        append(result, {tag, id, name, redis.call('GET', trial_key(tag)) or ''})
+    end
+    return result
+end
+
+-- `outcome` is recorded only for a task that has had its trial.  The other arguments are the queue's lists.
+function actions.set_aside(tag, outcome, ...)
+    local message = read_unacked(tag)
+    local source
+    for _, key in ipairs({...}) do
+        if not message then message, source = find_message(key, tag, 25 * @page:d@), key end
+    end
+    if not message then return {} end
+    redis.call('LPUSH', aside, message)
+    if source then
+        redis.call('LREM', source, 1, message)
+    else
+        redis.call('HDEL', unacked, tag)
+        redis.call('ZREM', unacked_index, tag)
+    end
+    redis.call('SET', trial_key(tag), outcome, 'XX', 'EX', @kept_s:d@)
+    return {'moved'}
+end
+
+function actions.put_back(tag, key)
+    local message = find_message(aside, tag, 0)
+    if not message then return {} end
+    redis.call('LPUSH', key, message)
+    redis.call('LREM', aside, 1, message)
+    redis.call('SET', trial_key(tag), 'begun', 'EX', @kept_s:d@)
+    return {'moved'}
+end
+
+return actions[ARGV[1]](unpack(ARGV, 2))

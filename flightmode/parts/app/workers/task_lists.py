@@ -1,0 +1,116 @@
+"""Reads what has happened to a list of tasks since the previous look, and moves single Celery tasks.
+
+Each move is one script, which adds the task to its new place before it removes it from the old one.  So a full cache
+refuses the whole move.  A task's arguments never leave the cache.
+"""
+
+import base64
+import time
+import zlib
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import batched
+from typing import Final
+
+from flightmode.model.app.app_report import KilledTask, KilledTaskState
+from flightmode.parts.app.workers.queue_layouts import QueueLayout
+from flightmode.parts.app.workers.rules.backlogs import QueueLook
+from flightmode.parts.app.workers.rules.memory_kills import MOST_ASIDE, CeleryTask, ReturnedTask
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
+from flightmode.program_files import render_program
+
+_PAGE: Final = 200
+"""How many tasks one script reads, so that other clients don't wait."""
+_MOST_PAGES: Final = 1000
+_TRIAL_KEPT_S: Final = 30 * 86400
+_RECENT_FAILURE_S: Final = 180.0
+_SCRIPT: Final = render_program(__file__, "task_lists.lua", page=_PAGE, most_aside=MOST_ASIDE, kept_s=_TRIAL_KEPT_S)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskLists:
+    """The lists of one queue.  The connection must have selected their database.  Each method raises OSError."""
+
+    connection: BlockingCacheConnection
+    layout: QueueLayout
+    queue: str
+
+    def read_list(self, key: str, newest_before: str) -> tuple[QueueLook | None, list[ReturnedTask]]:
+        """Return a look, or None if the list is empty, and the new tasks in it that have been delivered before.
+
+        It reads only the tasks that have arrived since `newest_before`.
+        """
+        returned = []
+        length, newest, eta = self._run("summarize", key, self.layout.library)
+        if not newest:
+            return None, []
+        survivors = "0"
+        for page in range(_MOST_PAGES if newest_before or self.layout.library == "celery" else 0):
+            survivors, *fields = self._run("search", key, self.layout.library, newest_before, str(page * _PAGE))
+            returned += [
+                ReturnedTask(CeleryTask(*task)) for *task, due in batched(fields, 4, strict=True) if _is_due(due)
+            ]
+            if survivors != "-1":
+                break
+        return QueueLook(int(length), newest, max(0, int(survivors)), _is_due(eta)), returned
+
+    def list_retaken_tasks(self) -> list[ReturnedTask]:
+        """Return the due tasks that a Celery worker holds, and that have been delivered before."""
+        rows = batched(self._run("list_retaken", self.queue), 5, strict=True)
+        return [ReturnedTask(CeleryTask(*task), taken_at) for *task, eta, taken_at in rows if _is_due(eta)]
+
+    def list_aside(self) -> list[tuple[CeleryTask, KilledTaskState]]:
+        """Return the tasks that are set aside, the oldest first."""
+        rows = batched(self._run("list_aside"), 4, strict=True)
+        states = {"failed": KilledTaskState.STAYS_ASIDE}
+        return [(CeleryTask(*task), states.get(trial, KilledTaskState.ASIDE)) for *task, trial in rows]
+
+    def set_aside(self, task: CeleryTask, *, is_alone: bool) -> bool:
+        """Move a task that waits or is held.  Returns False if it is gone.
+
+        Celery then can't return the task, but a run that has begun goes on.
+        """
+        outcome = "failed" if is_alone else "begun"
+        return self._run("set_aside", task.tag, outcome, *self.layout.list_keys(self.queue)) == ["moved"]
+
+    def put_back(self, task: CeleryTask) -> bool:
+        """Move a task to the end of its queue.  Returns False if another machine was faster."""
+        return self._run("put_back", task.tag, self.layout.list_keys(self.queue)[0]) == ["moved"]
+
+    def list_killed_jobs(self) -> list[KilledTask]:
+        """Return the RQ jobs that have just failed because SIGKILL ended their process."""
+        send = self.connection.send_command
+        prefix = self.layout.prefix
+        jobs = []
+        for job_id in send("ZREVRANGE", f"{prefix}failed:{self.queue}", "0", "49"):
+            for entry, fields in send("XREVRANGE", f"{prefix}results:{job_id}", "+", "-", "COUNT", "1"):
+                is_recent = time.time() - int(entry.partition("-")[0]) / 1000 < _RECENT_FAILURE_S
+                if is_recent and _is_kill(dict(batched(fields, 2, strict=True)).get("exc_string", "")):
+                    # The rest of the description has the job's arguments.
+                    name = (send("HGET", f"{prefix}job:{job_id}", "description") or "").partition("(")[0]
+                    jobs.append(KilledTask(self.queue, name[:100], job_id[:100], KilledTaskState.FAILED.value))
+        return jobs
+
+    def is_job_failed(self, job_id: str) -> bool:
+        """Whether an RQ job is still among the failed ones."""
+        return self.connection.send_command("ZSCORE", f"{self.layout.prefix}failed:{self.queue}", job_id) is not None
+
+    def _run(self, action: str, *arguments: str) -> list[str]:
+        aside_key = f"flightmode:aside:{self.layout.prefix}{self.queue}"
+        keys = (aside_key, self.layout.unacked_key, self.layout.unacked_index_key)
+        return list(self.connection.send_command("EVAL", _SCRIPT, "3", *keys, action, *arguments))
+
+
+def _is_due(eta: str) -> bool:
+    try:
+        return not eta or datetime.fromisoformat(eta).timestamp() <= time.time()
+    except ValueError, OverflowError:
+        return True
+
+
+def _is_kill(packed_error: str) -> bool:
+    try:
+        error = zlib.decompressobj().decompress(base64.b64decode(packed_error), 200)
+    except ValueError, zlib.error:
+        return False
+    return error.startswith(b"Work-horse terminated unexpectedly") and b"(signal 9)" in error
