@@ -11,7 +11,9 @@ import pytest
 
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.workers.stall_guard import guard_workers, read_watch
+from flightmode.parts.app.workers.task_lists import TaskLists
 from flightmode.parts.app.workers.worker_processes import count_memory_kills, find_worker_programs
+from flightmode.parts.cache.blocking_connection import connect_blocking
 from tests.integration.stalled_workers_setup import CELERY, RQ, Machine, run_machine
 from tests.memory_limit import limit_memory
 from tests.wait import WAIT_S, until_blocking
@@ -26,6 +28,7 @@ task_default_queue = "orders"
 worker_pool_start_method = "spawn"
 imports = ["shop"]
 """
+REDELIVERED = '"redelivered": true, "retries"'
 RUNBOOK = Path(__file__).parents[2] / "docs/runbook/worker-problems.md"
 
 
@@ -122,10 +125,10 @@ def test_a_queue_that_moves_too_slowly_is_reported_with_its_age(machine: Machine
     for minute in range(11):
         assert machine.read_queues().late == ()
         take(key)
-        add(key, *(f"{minute} {number}" for number in range(250)))
+        add(key, *(f"{minute} {number}" for number in range(1200)))
         machine.look()
-    assert [(late.age_s, late.length) for late in machine.read_queues().late] == [(600, length + 11 * 249)]
-    take(key, length + 5 * 250)
+    assert [(late.age_s, late.length) for late in machine.read_queues().late] == [(600, length + 11 * 1199)]
+    take(key, length + 5 * 1200)
     machine.look()
     assert machine.read_queues().late == ()
 
@@ -155,6 +158,26 @@ def test_a_celery_task_that_exhausts_the_memory_is_set_aside_tried_again_and_kep
     assert list_killed(machine) == []
 
 
+def test_a_killed_task_is_found_at_the_end_of_a_long_queue(machine: Machine) -> None:
+    machine.configure_celery(MANUAL)
+    machine.start_worker(QUICK)
+    machine.run_code("send('long')")
+    machine.wait_for("long.begun")
+    machine.wait_until_nobody_polls()
+    machine.run_code("send('big')")
+    returned = machine.admin.eval("return (redis.call('LPOP', 'celery'):gsub('\"retries\"', ARGV[1]))", 0, REDELIVERED)
+    machine.admin.lpush("celery", returned, *map(str, range(1500)))
+    with connect_blocking("127.0.0.1", machine.port) as connection:
+        connection.send_command("AUTH", machine.password)
+        connection.send_command("SELECT", str(QUEUE_DATABASE))
+        lists = TaskLists(connection, read_watch(machine.home).layouts["mail"], "celery")
+        _, (sighting,) = lists.read_list("celery", "", is_hit=True)
+        assert [lists.set_aside(sighting.task, is_alone=True) for _ in range(2)] == [True, False]
+        assert lists.list_aside() == [(sighting.task, "aside")]
+    assert machine.admin.lrange("flightmode:aside:celery", 0, -1) == [returned]
+    assert machine.admin.lpos("celery", returned) is None
+
+
 def test_an_innocent_thread_is_set_aside_only_for_a_while(machine: Machine) -> None:
     options = "broker_transport_options = {'unacked_restore_interval': 1, 'unacked_restore_throttle': 1}"
     machine.configure_celery(MANUAL + options)
@@ -165,7 +188,7 @@ def test_an_innocent_thread_is_set_aside_only_for_a_while(machine: Machine) -> N
         with limit_memory(machine.list_pids()["mail"], 150):
             if death:
                 # `visibility_timeout` has passed.
-                machine.admin.zadd("unacked_index", dict.fromkeys(map(str, machine.admin.hkeys("unacked")), 1))
+                machine.admin.zunionstore("unacked_index", {"unacked_index": 0.5})
             else:
                 machine.run_code("send('long'); send('big')")
             machine.worker.wait(WAIT_S)

@@ -8,6 +8,7 @@ every kind of release.  A worker that does not answer keeps the layout of its pr
 import re
 import shlex
 import socket
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,8 +20,8 @@ from flightmode.parts.app.workers.rules.queues import list_heard_queues
 from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_page_faults, read_inner_pid
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
-_MOST_SCANS: Final = 500
-"""Limits the work in a large database.  One scan covers 1,000 keys."""
+_SCAN_S: Final = 3.0
+"""Limits the work in a large database."""
 _MARKERS: Final = {
     "celery": ("", "_kombu.binding.", "*", "set"),
     "rq": ("rq:", "workers", "", "set"),
@@ -94,7 +95,8 @@ def learn_layouts(
 def _scan_keys(connection: BlockingCacheConnection, pattern: str, kind: str) -> Iterator[str]:
     """Yield the selected database's keys of one type."""
     cursor = "0"
-    for _ in range(_MOST_SCANS):
+    deadline_s = time.monotonic() + _SCAN_S
+    while time.monotonic() < deadline_s:
         cursor, keys = connection.send_command("SCAN", cursor, "MATCH", pattern, "COUNT", "1000", "TYPE", kind)
         yield from keys
         if cursor == "0":

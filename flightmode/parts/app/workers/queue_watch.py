@@ -130,13 +130,14 @@ def update_queues(
     killed: list[KilledTask] = []
     for address, own in lists.items():
         connection.send_command("SELECT", str(own.layout.database))
-        watched, returned = _extend_backlogs(own, before.queues.get(address, WatchedQueue()), now_s)
+        is_hit = address in hit_queues
+        watched, returned = _extend_backlogs(own, before.queues.get(address, WatchedQueue()), now_s, is_hit=is_hit)
         if own.layout.library == "celery":
-            returned = [*returned, *own.list_retaken_tasks()] if address in hit_queues else []
+            returned = [*returned, *own.list_retaken_tasks()] if is_hit else []
             watched = replace(watched, kills=_move_tasks(own, watched.kills, returned, now_s, log))
             killed += (KilledTask(own.queue, task.name, task.id, state.value) for task, state in own.list_aside())
         elif own.layout.library == "rq":
-            watched = _update_failed_jobs(own, watched, now_s, is_hit=address in hit_queues)
+            watched = _update_failed_jobs(own, watched, now_s, is_hit=is_hit)
             killed += (job for _, job in watched.failed_jobs)
         if ages_s := [backlog.age_s for backlog in watched.backlogs.values() if backlog.is_behind]:
             length = sum(backlog.paces[-1].length for backlog in watched.backlogs.values())
@@ -145,12 +146,14 @@ def update_queues(
     return replace(watch, workers=workers, queues=queues, report=_build_report(workers, late, killed, now_s))
 
 
-def _extend_backlogs(lists: TaskLists, watched: WatchedQueue, now_s: float) -> tuple[WatchedQueue, list[ReturnedTask]]:
+def _extend_backlogs(
+    lists: TaskLists, watched: WatchedQueue, now_s: float, *, is_hit: bool
+) -> tuple[WatchedQueue, list[ReturnedTask]]:
     backlogs = {}
     returned = []
     for key in lists.layout.list_keys(lists.queue):
         before = watched.backlogs.get(key)
-        look, redelivered = lists.read_list(key, before.newest if before else "")
+        look, redelivered = lists.read_list(key, before.newest if before else "", is_hit=is_hit)
         returned += redelivered
         if look is not None:
             backlogs[key] = extend_backlog(before, look, now_s)

@@ -93,7 +93,7 @@ function actions.set_aside(tag, outcome, ...)
     local message = read_unacked(tag)
     local source
     for _, key in ipairs({...}) do
-        if not message then message, source = find_message(key, tag, 25 * @page:d@), key end
+        if not message then message, source = find_message(key, tag, 5 * @page:d@), key end
     end
     if not message then return {} end
     redis.call('LPUSH', aside, message)

@@ -19,9 +19,9 @@ from flightmode.parts.app.workers.rules.memory_kills import MOST_ASIDE, CeleryTa
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.program_files import render_program
 
-_PAGE: Final = 200
+_PAGE: Final = 1000
 """How many tasks one script reads, so that other clients don't wait."""
-_MOST_PAGES: Final = 1000
+_SEARCH_S: Final = 5.0
 _TRIAL_KEPT_S: Final = 30 * 86400
 _RECENT_FAILURE_S: Final = 180.0
 _SCRIPT: Final = render_program(__file__, "task_lists.lua", page=_PAGE, most_aside=MOST_ASIDE, kept_s=_TRIAL_KEPT_S)
@@ -35,24 +35,25 @@ class TaskLists:
     layout: QueueLayout
     queue: str
 
-    def read_list(self, key: str, newest_before: str) -> tuple[QueueLook | None, list[ReturnedTask]]:
-        """Return a look, or None if the list is empty, and the new tasks in it that have been delivered before.
+    def read_list(self, key: str, newest_before: str, *, is_hit: bool) -> tuple[QueueLook | None, list[ReturnedTask]]:
+        """Return a look, or None if the list is empty.  With `is_hit`, also its new tasks that were delivered before.
 
-        It reads only the tasks that have arrived since `newest_before`.
+        It reads only the tasks that have arrived since `newest_before`.  If they are too many, all count as new.
         """
-        returned = []
         length, newest, eta = self._run("summarize", key, self.layout.library)
         if not newest:
             return None, []
-        survivors = "0"
-        for page in range(_MOST_PAGES if newest_before or self.layout.library == "celery" else 0):
-            survivors, *fields = self._run("search", key, self.layout.library, newest_before, str(page * _PAGE))
-            returned += [
-                ReturnedTask(CeleryTask(*task)) for *task, due in batched(fields, 4, strict=True) if _is_due(due)
-            ]
-            if survivors != "-1":
-                break
-        return QueueLook(int(length), newest, max(0, int(survivors)), _is_due(eta)), returned
+        returned = []
+        survivors = -1
+        skipped = 0
+        deadline_s = time.monotonic() + _SEARCH_S
+        while (newest_before or is_hit) and survivors < 0 and time.monotonic() < deadline_s:
+            count, *fields = self._run("search", key, self.layout.library, newest_before, str(skipped))
+            rows = batched(fields if is_hit else (), 4, strict=True)
+            returned += [ReturnedTask(CeleryTask(*task)) for *task, task_eta in rows if _is_due(task_eta)]
+            survivors = int(count)
+            skipped += _PAGE
+        return QueueLook(int(length), newest, max(0, survivors), _is_due(eta)), returned
 
     def list_retaken_tasks(self) -> list[ReturnedTask]:
         """Return the due tasks that a Celery worker holds, and that have been delivered before."""
