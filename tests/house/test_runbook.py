@@ -84,7 +84,8 @@ def test_each_command_of_a_page_exists_with_its_options(path: Path) -> None:
             command = command.commands[words.pop(0)]
         assert not hasattr(command, "commands") or not words, line
         known = {option for each in command.params for option in each.opts}
-        assert {word for word in words if word.startswith("--")} <= known, line
+        own_words = words[: words.index("--")] if "--" in words else words
+        assert {word for word in own_words if word.startswith("--")} <= known, line
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.stem)
