@@ -23,9 +23,9 @@ FINISHING: Final = "flightmode-finishing-"
 """Begins the name of a scope in which a replaced worker finishes its tasks.  The worker's name and a dot follow."""
 WORKER_CGROUPS: Final = tuple(
     f"system.slice/{app_paths.PRODUCTION.slice}/{prefix}"
-    for prefix in (app_paths.WORKER_PREFIX, FINISHING, app_paths.JOB_RUN_PREFIX)
+    for prefix in (app_paths.WORKER_PREFIX, FINISHING, app_paths.JOB_RUN_PREFIX, "flightmode-stall-guard")
 )
-"""How the cgroups of workers and jobs begin.  The proxy and the cache's relay tell their connections by these."""
+"""How the cgroups of workers, jobs and the stall guard begin.  The proxy and the cache's relay go by these."""
 FINISH_S: Final = 3600
 """How long it may take for that.  By default, Celery gives a task to another worker after this time."""
 LEASES_AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"

@@ -44,7 +44,9 @@ async def _drain_writes(local: LocalCacheNode, replicas: Sequence[str]) -> None:
     client = local.build_client(NODE)
     # The pause would block the release of a copy, and its task would run again.
     until_s = time.monotonic() + _RELEASES_S
-    while await client.withhold_tasks(local.me) and time.monotonic() < until_s:
+    while await client.withhold_tasks(local.me):
+        if time.monotonic() > until_s:
+            break
         await asyncio.sleep(POLL_S)
     await client.send_commands(local.me, local.cache.server_port, f"CLIENT PAUSE {_PAUSE_MS} WRITE")
     await _wait_for_replicas(local, replicas, _DRAINS_S)

@@ -218,5 +218,5 @@ def test_settings_that_can_not_be_read_are_said_with_their_place() -> None:
 
 
 def test_workers_and_runs_of_jobs_go_after_pages() -> None:
-    units = ["flightmode-worker-", "flightmode-finishing-", "flightmode-job@"]
+    units = ["flightmode-worker-", "flightmode-finishing-", "flightmode-job@", "flightmode-stall-guard"]
     assert settings()["worker_cgroups"] == [f"system.slice/system-flightmode_app.slice/{unit}" for unit in units]
