@@ -69,7 +69,7 @@ Reading order
   local_app_state.py   the proxy's report on the release, the workers and the files
   stall_guard.py       stalled workers, which uses worker_processes.py and queue_survey.py
   queue_watch.py       old and killed tasks, which uses task_lists.py
-  queue_layouts.py     where a worker's queues are, which uses celery_control.py
+  queue_layouts.py     where a worker's queues are, which uses celery_control.py and celery_bindings.py
   web_server_guard.py  a hung web server
   rules/               the decisions, as pure functions
   provision/           the script, the timers and the units that all this needs on a machine

@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from flightmode.parts.app.workers.celery_bindings import BINDINGS, USUAL_SEPARATOR
 from flightmode.parts.app.workers.celery_control import ask_celery_workers
 from flightmode.parts.app.workers.rules.layers import UNTRUSTED_JSON_FAULTS
 from flightmode.parts.app.workers.rules.queues import list_heard_queues
@@ -23,7 +24,7 @@ from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 _SCAN_S: Final = 3.0
 """Limits the work in a large database."""
 _MARKERS: Final = {
-    "celery": ("", "_kombu.binding.", "*", "set"),
+    "celery": ("", BINDINGS, "*", "set"),
     "rq": ("rq:", "workers", "", "set"),
     "dramatiq": ("dramatiq:", "__heartbeats__", "", "zset"),
 }
@@ -41,6 +42,7 @@ class QueueLayout:
     queues: tuple[str, ...] = ()
     suffixes: tuple[str, ...] = ("",)
     """A Celery queue has a list for each priority step."""
+    separator: str = USUAL_SEPARATOR
     unacked_key: str = ""
     """The hash of the tasks that Celery has taken, and not acknowledged."""
     unacked_index_key: str = ""
@@ -161,13 +163,14 @@ def _ask_celery(
 def _parse_celery_stats(place: _Place, stats: Mapping[str, Any]) -> QueueLayout:
     """The defaults are those of kombu's Redis transport."""
     options = stats["broker"]["transport_options"]
-    separator = options.get("sep", "\x06\x16")
+    separator = options.get("sep", USUAL_SEPARATOR)
     steps = options.get("priority_steps", (0, 3, 6, 9))
     return QueueLayout(
         "celery",
         place.database,
         place.prefix,
         suffixes=tuple(f"{separator}{step}" if step else "" for step in steps) or ("",),
+        separator=separator,
         unacked_key=place.prefix + options.get("unacked_key", "unacked"),
         unacked_index_key=place.prefix + options.get("unacked_index_key", "unacked_index"),
         is_prefork="max-tasks-per-child" in stats["pool"] and stats["pid"] not in stats["pool"]["processes"],

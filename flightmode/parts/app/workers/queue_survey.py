@@ -9,24 +9,28 @@ The survey only reads.  `queue_layouts.py` says where the keys are.
 
 import hashlib
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from flightmode.model.app import cache
+from flightmode.parts.app.workers.celery_bindings import resolve_route
 from flightmode.parts.app.workers.queue_layouts import QueueLayout
 from flightmode.parts.app.workers.rules.stalls import Activity, WorkerLook
 from flightmode.parts.app.workers.worker_processes import WorkerProgram
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 _LIST_HELD_TASKS: Final = """
-local queues = {}
+local routes = {}
 for _, tag in ipairs(redis.call('ZREVRANGEBYSCORE', KEYS[2], '+inf', ARGV[1], 'LIMIT', 0, 1000)) do
     local entry = redis.call('HGET', KEYS[1], tag)
-    if entry and not entry:find('"eta": ?"') then table.insert(queues, entry:match('"([^"]*)"%]$', -300) or '') end
+    if entry and not entry:find('"eta": ?"') then
+        table.insert(routes, entry:match(', ?([^,]*, ?"[^"]*")%]$', -600) or '')
+    end
 end
-return queues
+return routes
 """
-"""Lists the queue of each task that Celery has taken since a time, and not acknowledged.  Omits those with an ETA."""
+"""Lists the route of each task that Celery has taken since a time, and not acknowledged.  Omits those with an ETA."""
 
 
 def identify_primary(connection: BlockingCacheConnection) -> str:
@@ -106,7 +110,11 @@ def _count_held_tasks(connection: BlockingCacheConnection, layout: QueueLayout, 
     send = connection.send_command
     if layout.library == "celery":
         held = send("EVAL", _LIST_HELD_TASKS, "2", layout.unacked_key, layout.unacked_index_key, str(since_wall_s))
-        return sum(queue in layout.queues for queue in held)
+        return sum(
+            count
+            for route, count in Counter(held).items()
+            if resolve_route(connection, layout.prefix, layout.separator, route).intersection(layout.queues)
+        )
     consumers = send("ZRANGE", f"{layout.prefix}__heartbeats__", "-100", "-1") if layout.library == "dramatiq" else ()
     keys = (f"{layout.prefix}__acks__.{consumer}.{queue}" for consumer in consumers for queue in layout.queues)
     return sum(int(send("SCARD", key)) for key in keys)

@@ -24,9 +24,9 @@ local function append(list, values)
     for _, value in ipairs(values) do list[#list + 1] = value end
 end
 
--- An unacknowledged entry is the JSON list of the message, its exchange and its routing key.
+-- Returns a held task's message and its route.  Its entry is a JSON list: message, exchange, routing key.
 local function read_unacked(tag)
-    return (redis.call('HGET', unacked, tag) or ''):match('^%[(.*), ?"[^"]*", ?"([^"]*)"%]$')
+    return (redis.call('HGET', unacked, tag) or ''):match('^%[(.*), ?([^,]*, ?"[^"]*")%]$')
 end
 
 local function find_message(key, tag, count)
@@ -65,14 +65,15 @@ function actions.search(key, library, digest, skipped)
     return result
 end
 
-function actions.list_retaken(queue)
+-- Describes each held task that was delivered before, and adds when it was taken, and its route.
+function actions.list_retaken()
     local result = {}
     local held = redis.call('ZREVRANGE', unacked_index, 0, 999, 'WITHSCORES')
     for number = 1, #held, 2 do
-        local message, routing_key = read_unacked(held[number])
-        if routing_key == queue and is_redelivered(message) then
+        local message, route = read_unacked(held[number])
+        if message and is_redelivered(message) then
             append(result, describe(message))
-            append(result, {held[number + 1]})
+            append(result, {held[number + 1], route})
         end
     end
     return result

@@ -13,6 +13,7 @@ from itertools import batched
 from typing import Final
 
 from flightmode.model.app.app_report import KilledTask, KilledTaskState
+from flightmode.parts.app.workers.celery_bindings import resolve_route
 from flightmode.parts.app.workers.queue_layouts import QueueLayout
 from flightmode.parts.app.workers.rules.backlogs import QueueLook
 from flightmode.parts.app.workers.rules.memory_kills import MOST_ASIDE, CeleryTask, ReturnedTask
@@ -57,8 +58,17 @@ class TaskLists:
 
     def list_retaken_tasks(self) -> list[ReturnedTask]:
         """Return the due tasks that a Celery worker holds, and that have been delivered before."""
-        rows = batched(self._run("list_retaken", self.queue), 5, strict=True)
-        return [ReturnedTask(CeleryTask(*task), taken_at) for *task, eta, taken_at in rows if _is_due(eta)]
+        rows = list(batched(self._run("list_retaken"), 6, strict=True))
+        own_routes = {
+            route
+            for route in {row[-1] for row in rows}
+            if self.queue in resolve_route(self.connection, self.layout.prefix, self.layout.separator, route)
+        }
+        return [
+            ReturnedTask(CeleryTask(*task), taken_at)
+            for *task, eta, taken_at, route in rows
+            if route in own_routes and _is_due(eta)
+        ]
 
     def list_aside(self) -> list[tuple[CeleryTask, KilledTaskState]]:
         """Return the tasks that are set aside, the oldest first."""

@@ -1,0 +1,83 @@
+"""The guard on a real Redis, with tasks that kombu itself sends, takes and returns.  No worker runs."""
+
+import os
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import kombu
+import pytest
+
+from flightmode.model.app.cache import QUEUE_DATABASE
+from flightmode.parts.app.workers.queue_layouts import QueueLayout
+from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.rules.stalls import Activity
+from flightmode.parts.app.workers.task_lists import TaskLists
+from flightmode.parts.app.workers.worker_processes import WorkerProgram
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, connect_blocking
+from tests.integration.stalled_workers_setup import Machine, run_machine
+
+pytestmark = pytest.mark.integration
+
+LAYOUT = QueueLayout(
+    "celery", QUEUE_DATABASE, "", ("feeds",), unacked_key="unacked", unacked_index_key="unacked_index", is_prefork=True
+)
+IDLE_CELERY = WorkerProgram(
+    "mail", "celery", "celery -A shop worker", os.getpid(), 1, (2,), idle_children=1, busy_children=0, is_alone=True
+)
+FEEDS = kombu.Queue("feeds", kombu.Exchange("feeds"), "feeds")
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    with run_machine(tmp_path) as running:
+        yield running
+
+
+@pytest.fixture
+def connection(machine: Machine) -> Iterator[BlockingCacheConnection]:
+    with connect_blocking("127.0.0.1", machine.port) as connection:
+        connection.send_command("AUTH", machine.password)
+        connection.send_command("SELECT", str(QUEUE_DATABASE))
+        yield connection
+
+
+@pytest.fixture
+def channel(machine: Machine) -> Iterator[Any]:
+    with kombu.Connection(machine.variables["URL"]) as broker:
+        yield broker.default_channel
+
+
+def send_task(channel: Any, queue: kombu.Queue = FEEDS, exchange: str = "", routing_key: str = "feeds") -> None:
+    headers = {"id": "7", "task": "shop.export"}
+    kombu.Producer(channel).publish([], exchange=exchange, routing_key=routing_key, headers=headers, declare=[queue])
+
+
+def return_and_retake(channel: Any, queue: str = "feeds") -> None:
+    channel.basic_get(queue).reject(requeue=True)
+    assert channel.basic_get(queue)
+
+
+@pytest.mark.parametrize(
+    ("queue", "exchange", "routing_key"),
+    [
+        (kombu.Queue("feeds", kombu.Exchange("tasks", "topic"), "feed.#"), "tasks", "feed.import"),
+        (kombu.Queue("feeds", kombu.Exchange("tasks"), "import"), "tasks", "import"),
+        (kombu.Queue("entrées", kombu.Exchange("tasks"), "entrées"), "", "entrées"),
+    ],
+)
+def test_a_held_task_is_counted_for_its_queue_whatever_its_routing_key(
+    connection: BlockingCacheConnection, channel: Any, queue: kombu.Queue, exchange: str, routing_key: str
+) -> None:
+    send_task(channel, queue, exchange, routing_key)
+    return_and_retake(channel, queue.name)
+    layout = replace(LAYOUT, queues=(queue.name,))
+    lists = TaskLists(connection, layout, queue.name)
+    (returned,) = lists.list_retaken_tasks()
+    assert replace(lists, queue="other").list_retaken_tasks() == []
+    # It may be obeying a rate limit.
+    assert survey_workers(connection, [IDLE_CELERY], {"mail": layout})["mail"].activity is Activity.UNKNOWN
+    assert lists.set_aside(returned.task, is_alone=True)
+    assert lists.put_back(returned.task)
+    assert channel.basic_get(queue.name).headers["id"] == "7"
