@@ -8,6 +8,7 @@ from typing import Any
 
 import kombu
 import pytest
+import redis
 
 from flightmode.model.app.cache import QUEUE_DATABASE
 from flightmode.parts.app.workers.queue_layouts import QueueLayout
@@ -81,3 +82,17 @@ def test_a_held_task_is_counted_for_its_queue_whatever_its_routing_key(
     assert lists.set_aside(returned.task, is_alone=True)
     assert lists.put_back(returned.task)
     assert channel.basic_get(queue.name).headers["id"] == "7"
+
+
+def test_the_queue_of_a_celery_that_does_not_answer_is_guessed_only_while_it_does_not_poll(
+    machine: Machine, connection: BlockingCacheConnection, channel: Any
+) -> None:
+    def list_waiting_queues(program: WorkerProgram) -> list[str]:
+        return [head.split()[1] for head in survey_workers(connection, [program], {})["mail"].heads]
+
+    send_task(channel)
+    assert list_waiting_queues(IDLE_CELERY) == ["feeds"]
+    assert list_waiting_queues(replace(IDLE_CELERY, command="celery -A shop worker -Q mail")) == []
+    with redis.Redis.from_url(machine.variables["URL"], single_connection_client=True) as relay:
+        relay.blmove("mail", "mail", 1, "RIGHT", "RIGHT")
+        assert list_waiting_queues(IDLE_CELERY) == []

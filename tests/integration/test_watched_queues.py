@@ -110,6 +110,19 @@ def test_a_celery_that_does_not_answer_is_named_and_goes_on(machine: Machine, se
     machine.wait_for("second.done")
 
 
+def test_a_celery_that_stalls_before_the_first_look_is_restarted(machine: Machine) -> None:
+    machine.configure_celery("task_default_queue = 'orders'")
+    machine.start_worker(f"{QUICK} --without-gossip", is_watched=False)
+    machine.run_code("send('first')")
+    machine.wait_for("first.done")
+    machine.run_code("assert app.control.cancel_consumer('orders', reply=True, limit=1, timeout=60)")
+    machine.wait_until_nobody_polls()
+    machine.run_code("send('second')")
+    assert machine.look(3) == []
+    assert "SIGTERM" in machine.look()[0]
+    assert machine.read_stall() == ["restarted", "orders"]
+
+
 @pytest.mark.parametrize(("command", "key"), [(QUICK, "celery"), (RQ, "shop:queue:default")])
 def test_a_queue_that_moves_too_slowly_is_reported_with_its_age(machine: Machine, command: str, key: str) -> None:
     machine.variables["RQ_KEY_PREFIX"] = "shop"

@@ -2,7 +2,8 @@
 
 Celery is asked once in the life of its process (`celery_control.py`).  RQ keeps a record of each worker, and Dramatiq
 a list of its consumers.  None of this loads the application or needs anything from a deploy, so it is the same for
-every kind of release.  A worker that does not answer keeps the layout of its predecessor.
+every kind of release.  A worker that does not answer keeps the layout of its predecessor.  Without one, its layout is
+guessed, which serves only to find a stall.
 """
 
 import re
@@ -14,7 +15,8 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from flightmode.parts.app.workers.celery_bindings import BINDINGS, USUAL_SEPARATOR
+from flightmode.model.app import cache
+from flightmode.parts.app.workers.celery_bindings import BINDINGS, USUAL_SEPARATOR, list_bindings
 from flightmode.parts.app.workers.celery_control import ask_celery_workers
 from flightmode.parts.app.workers.rules.layers import UNTRUSTED_JSON_FAULTS
 from flightmode.parts.app.workers.rules.queues import list_heard_queues
@@ -30,6 +32,7 @@ _MARKERS: Final = {
 }
 """Each library's usual prefix, and a key that every worker writes after its prefix: its name, wildcard and type."""
 _CONTROL_EXCHANGE: Final = "celery.pidbox"
+_OTHER_POOL: Final = re.compile(r"\s(?:-P ?|--pool[ =])(?!prefork|processes)\w")
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +95,39 @@ def learn_layouts(
             if layout := _choose_layout(program, offered, siblings):
                 layouts[program.name] = layout
     return layouts
+
+
+def guess_layout(
+    connection: BlockingCacheConnection, program: WorkerProgram, siblings: Sequence[WorkerProgram], pollers: int
+) -> QueueLayout:
+    """Return the library's default layout, with the queues that the command names or that may be the worker's.
+
+    `pollers` is how many of this machine's connections wait for a task.  Raises OSError.
+    """
+    celeries = [sibling for sibling in siblings if sibling.library == "celery"]
+    # If each Celery with room asks for tasks, whatever waits is in a queue that is not theirs.
+    has_silent_celery = pollers < sum(not celery.is_pool_full for celery in celeries)
+    claimed = {queue for celery in celeries for queue in _list_named_queues(celery)}
+    for database in (cache.QUEUE_DATABASE, cache.CACHE_DATABASE):
+        connection.send_command("SELECT", str(database))
+        if program.library == "celery":
+            is_prefork = not _OTHER_POOL.search(program.command)
+            layout = _build_celery_layout(_Place(database, ""), {}, is_prefork=is_prefork)
+            defaults = sorted(_list_bound_queues(connection) - claimed) if has_silent_celery else []
+        else:
+            layout = QueueLayout(program.library, database, _MARKERS[program.library][0])
+            defaults = ["default"]
+        layout = replace(layout, queues=tuple(list_heard_queues(program.library, program.command, defaults) or ()))
+        keys = [key for queue in layout.queues for key in layout.list_keys(queue)]
+        if keys and int(connection.send_command("EXISTS", *keys)):
+            break
+    return layout
+
+
+def _list_bound_queues(connection: BlockingCacheConnection) -> set[str]:
+    """Return Celery's queues of tasks in the selected database."""
+    keys = [key for key in _scan_keys(connection, f"{BINDINGS}*", "set") if not key.endswith((".pidbox", ".celeryev"))]
+    return {queue for key in keys for _, _, queue in list_bindings(connection, key, USUAL_SEPARATOR)}
 
 
 def _scan_keys(connection: BlockingCacheConnection, pattern: str, kind: str) -> Iterator[str]:
@@ -161,8 +197,13 @@ def _ask_celery(
 
 
 def _parse_celery_stats(place: _Place, stats: Mapping[str, Any]) -> QueueLayout:
-    """The defaults are those of kombu's Redis transport."""
-    options = stats["broker"]["transport_options"]
+    # The solo pool has this key too, but its only process is the main one.
+    is_prefork = "max-tasks-per-child" in stats["pool"] and stats["pid"] not in stats["pool"]["processes"]
+    return _build_celery_layout(place, stats["broker"]["transport_options"], is_prefork=is_prefork)
+
+
+def _build_celery_layout(place: _Place, options: Mapping[str, Any], *, is_prefork: bool) -> QueueLayout:
+    """`options` are the `broker_transport_options`.  The defaults are those of kombu's Redis transport."""
     separator = options.get("sep", USUAL_SEPARATOR)
     steps = options.get("priority_steps", (0, 3, 6, 9))
     return QueueLayout(
@@ -173,7 +214,7 @@ def _parse_celery_stats(place: _Place, stats: Mapping[str, Any]) -> QueueLayout:
         separator=separator,
         unacked_key=place.prefix + options.get("unacked_key", "unacked"),
         unacked_index_key=place.prefix + options.get("unacked_index_key", "unacked_index"),
-        is_prefork="max-tasks-per-child" in stats["pool"] and stats["pid"] not in stats["pool"]["processes"],
+        is_prefork=is_prefork,
     )
 
 

@@ -15,11 +15,15 @@ from typing import Final
 
 from flightmode.model.app import cache
 from flightmode.parts.app.workers.celery_bindings import resolve_route
-from flightmode.parts.app.workers.queue_layouts import QueueLayout
+from flightmode.parts.app.workers.queue_layouts import QueueLayout, guess_layout
 from flightmode.parts.app.workers.rules.stalls import Activity, WorkerLook
 from flightmode.parts.app.workers.worker_processes import WorkerProgram
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
+_POLL_COMMANDS: Final = ("brpop", "blmove")
+"""Celery's command, and the one that the cache's relay sends in its place."""
+_POLL_S: Final = 10
+"""Celery polls every second while it has room for a task."""
 _LIST_HELD_TASKS: Final = """
 local routes = {}
 for _, tag in ipairs(redis.call('ZREVRANGEBYSCORE', KEYS[2], '+inf', ARGV[1], 'LIMIT', 0, 1000)) do
@@ -44,13 +48,15 @@ def identify_primary(connection: BlockingCacheConnection) -> str:
 def survey_workers(
     connection: BlockingCacheConnection, programs: Sequence[WorkerProgram], layouts: Mapping[str, QueueLayout]
 ) -> dict[str, WorkerLook]:
-    """Return what is seen of each worker that has a layout.  Raises OSError."""
+    """Return what is seen of each worker.  Raises OSError."""
     cache_server = identify_primary(connection)
-    connected_wall_s = _find_first_connection_wall_s(connection)
+    clients = _list_local_clients(connection)
+    pollers = sum(client["cmd"] in _POLL_COMMANDS and int(client["idle"]) <= _POLL_S for client in clients)
+    # What was taken on an older connection, before a failover, stays unacknowledged for an hour.
+    connected_wall_s = time.time() - max(int(client["age"]) for client in clients) - 1
     looks = {}
     for program in programs:
-        if (layout := layouts.get(program.name)) is None:
-            continue
+        layout = layouts.get(program.name) or guess_layout(connection, program, programs, pollers)
         connection.send_command("SELECT", str(layout.database))
         heads = tuple(_list_heads(connection, layout))
         activity = _judge_activity(program, layout, _count_held_tasks(connection, layout, connected_wall_s))
@@ -72,18 +78,15 @@ def _judge_activity(program: WorkerProgram, layout: QueueLayout, held_tasks: int
     if not layout.is_prefork or not program.child_pids:
         # Its tasks run in threads or greenlets, which /proc does not explain.
         return Activity.BUSY if held_tasks else Activity.UNKNOWN
-    if program.busy_children == len(program.child_pids):
+    if program.is_pool_full:
         return Activity.BUSY
     # A worker that holds a task for each idle process may be obeying a rate limit.
     is_idle = program.idle_children == len(program.child_pids) and held_tasks < program.idle_children
     return Activity.IDLE if is_idle else Activity.UNKNOWN
 
 
-def _find_first_connection_wall_s(connection: BlockingCacheConnection) -> float:
-    """Return when the application's oldest connection from this machine began.
-
-    What was taken on an older one, before a failover, stays unacknowledged for an hour.
-    """
+def _list_local_clients(connection: BlockingCacheConnection) -> list[dict[str, str]]:
+    """Return the application's connections from this machine.  They all come from its relay."""
 
     def parse_client(line: str) -> dict[str, str]:
         client = dict(pair.split("=", 1) for pair in line.split())
@@ -91,8 +94,7 @@ def _find_first_connection_wall_s(connection: BlockingCacheConnection) -> float:
 
     host = parse_client(connection.send_command("CLIENT", "INFO"))["host"]
     clients = map(parse_client, connection.send_command("CLIENT", "LIST").splitlines())
-    local = (client for client in clients if client["host"] == host and client["user"] in (cache.APP, cache.QUEUE))
-    return time.time() - max(int(client["age"]) for client in local) - 1
+    return [client for client in clients if client["host"] == host and client["user"] in (cache.APP, cache.QUEUE)]
 
 
 def _list_heads(connection: BlockingCacheConnection, layout: QueueLayout) -> Iterator[str]:

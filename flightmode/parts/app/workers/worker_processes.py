@@ -59,6 +59,11 @@ class WorkerProgram:
         """Unlike a pid, it is never used again."""
         return f"{self.pid} {self.start_ticks}"
 
+    @property
+    def is_pool_full(self) -> bool:
+        """Whether it has child processes, and all of them are busy."""
+        return 0 < self.busy_children == len(self.child_pids)
+
 
 @dataclass(frozen=True, slots=True)
 class _Process:
