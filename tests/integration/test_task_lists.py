@@ -96,3 +96,14 @@ def test_the_queue_of_a_celery_that_does_not_answer_is_guessed_only_while_it_doe
     with redis.Redis.from_url(machine.variables["URL"], single_connection_client=True) as relay:
         relay.blmove("mail", "mail", 1, "RIGHT", "RIGHT")
         assert list_waiting_queues(IDLE_CELERY) == []
+
+
+@pytest.mark.parametrize(("share", "is_judged"), [(0.94, True), (1.05, False)])
+def test_a_worker_is_not_judged_while_the_cache_is_too_full_to_hand_out_tasks(
+    machine: Machine, connection: BlockingCacheConnection, channel: Any, share: float, *, is_judged: bool
+) -> None:
+    send_task(channel)
+    machine.admin.setrange("ballast", 6 << 20, "x")
+    memory = machine.admin.info("memory")
+    machine.admin.config_set("maxmemory", int((memory["used_memory"] - memory["mem_not_counted_for_evict"]) / share))
+    assert bool(survey_workers(connection, [IDLE_CELERY], {"mail": LAYOUT})) == is_judged

@@ -20,6 +20,8 @@ from flightmode.parts.app.workers.rules.stalls import Activity, WorkerLook
 from flightmode.parts.app.workers.worker_processes import WorkerProgram
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
+_WITHHOLDS_ABOVE: Final = 0.98
+"""From about this share of the memory limit on, the relay hands out no task (`rust/cache/src/memory.rs`)."""
 _POLL_COMMANDS: Final = ("brpop", "blmove")
 """Celery's command, and the one that the cache's relay sends in its place."""
 _POLL_S: Final = 10
@@ -37,19 +39,22 @@ return routes
 """Lists the route of each task that Celery has taken since a time, and not acknowledged.  Omits those with an ETA."""
 
 
-def identify_primary(connection: BlockingCacheConnection) -> str:
-    """Return a text that changes with each failover.  Raises OSError, also if the server is a replica."""
+def read_primary_info(connection: BlockingCacheConnection) -> dict[str, str]:
+    """Return the fields of INFO.  Raises OSError, also if the server is a replica."""
     info = dict(line.split(":", 1) for line in connection.send_command("INFO").splitlines() if ":" in line)
     if info["role"] != "master":
         raise ConnectionError("its server is a replica")
-    return str(info["run_id"])
+    return info
 
 
 def survey_workers(
     connection: BlockingCacheConnection, programs: Sequence[WorkerProgram], layouts: Mapping[str, QueueLayout]
 ) -> dict[str, WorkerLook]:
-    """Return what is seen of each worker.  Raises OSError."""
-    cache_server = identify_primary(connection)
+    """Return what is seen of each worker, or nothing if the cache is too full for any work.  Raises OSError."""
+    info = read_primary_info(connection)
+    used_bytes = int(info["used_memory"]) - int(info["mem_not_counted_for_evict"])
+    if 0 < _WITHHOLDS_ABOVE * int(info["maxmemory"]) < used_bytes:
+        return {}
     clients = _list_local_clients(connection)
     pollers = sum(client["cmd"] in _POLL_COMMANDS and int(client["idle"]) <= _POLL_S for client in clients)
     # What was taken on an older connection, before a failover, stays unacknowledged for an hour.
@@ -64,7 +69,7 @@ def survey_workers(
             activity = Activity.UNKNOWN
         is_pool_idle = program.library == "celery" and program.idle_children == len(program.child_pids)
         looks[program.name] = WorkerLook(
-            program.identity, cache_server, activity, heads, is_pool_idle and program.is_alone
+            program.identity, info["run_id"], activity, heads, is_pool_idle and program.is_alone
         )
     return looks
 

@@ -19,7 +19,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from flightmode.model.app import app_report
-from flightmode.parts.app.workers.queue_survey import identify_primary, survey_workers
+from flightmode.parts.app.workers.queue_survey import read_primary_info, survey_workers
 from flightmode.parts.app.workers.queue_watch import QueueWatch, update_queues, update_workers
 from flightmode.parts.app.workers.rules.stalls import Remedy, StallHistory, WorkerLook, decide_remedy, describe_stall
 from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_memory_kills, find_worker_programs
@@ -82,7 +82,7 @@ def _look_at_workers(
         with connect_blocking(address.hostname or "", address.port or 0) as connection:
             connection.link.settimeout(_ANSWER_S)
             connection.send_command("AUTH", address.password or "")
-            identify_primary(connection)
+            read_primary_info(connection)
             watch = update_workers(connection, watch, names, programs, now_s)
             looks = survey_workers(connection, list(programs.values()), watch.layouts)
             watch = update_queues(connection, before, watch, now_s, log)
