@@ -1,6 +1,7 @@
 """The guard on a real Redis, with tasks that kombu itself sends, takes and returns.  No worker runs."""
 
 import os
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -11,8 +12,10 @@ import pytest
 import redis
 
 from flightmode.model.app.cache import QUEUE_DATABASE
+from flightmode.parts.app.workers import stall_guard
 from flightmode.parts.app.workers.queue_layouts import QueueLayout
 from flightmode.parts.app.workers.queue_survey import survey_workers
+from flightmode.parts.app.workers.queue_watch import QueueWatch, WatchedWorker, update_queues
 from flightmode.parts.app.workers.rules.stalls import Activity
 from flightmode.parts.app.workers.task_lists import TaskLists
 from flightmode.parts.app.workers.worker_processes import WorkerProgram
@@ -107,3 +110,26 @@ def test_a_worker_is_not_judged_while_the_cache_is_too_full_to_hand_out_tasks(
     memory = machine.admin.info("memory")
     machine.admin.config_set("maxmemory", int((memory["used_memory"] - memory["mem_not_counted_for_evict"]) / share))
     assert bool(survey_workers(connection, [IDLE_CELERY], {"mail": LAYOUT})) == is_judged
+
+
+def test_one_queue_that_fails_does_not_hide_the_others(
+    machine: Machine, connection: BlockingCacheConnection, channel: Any
+) -> None:
+    machine.admin.set("flightmode:aside:broken", "no list")
+    send_task(channel)
+    watch = QueueWatch({"mail": WatchedWorker("1 1", layout=replace(LAYOUT, queues=("broken", "feeds")))})
+    log: list[str] = []
+    for now_s in (0, 7 * 3600):
+        watch = update_queues(connection, watch, watch, now_s, log)
+    assert [late.queue for late in watch.report.late] == ["feeds"]
+    assert ["'broken' is not judged" in line for line in log] == [True, True]
+
+
+def test_a_look_ends_at_its_deadline_and_writes_its_report(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stall_guard, "_LOOK_S", 0.2)
+    machine.admin.client_pause(3000)
+    began_s = time.monotonic()
+    (line,) = stall_guard.guard_workers(machine.cache_url, {}, machine.home, 0)
+    assert time.monotonic() - began_s < 2.5
+    assert "not judged" in line
+    assert machine.read_stall() is None

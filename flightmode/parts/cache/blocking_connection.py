@@ -61,10 +61,12 @@ def _decode_line(line: bytes, least_bytes: int = 0) -> str:
 
 
 @contextmanager
-def connect_blocking(host: str, port: int, tls: ssl.SSLContext | None = None) -> Iterator[BlockingCacheConnection]:
+def connect_blocking(
+    host: str, port: int, tls: ssl.SSLContext | None = None, *, within_s: float = _CONNECT_S
+) -> Iterator[BlockingCacheConnection]:
     """Connect to a server.  Raises OSError."""
     with ExitStack() as stack:
-        link = stack.enter_context(socket.create_connection((host, port), _CONNECT_S))
+        link = stack.enter_context(socket.create_connection((host, port), within_s))
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
             link = stack.enter_context(tls.wrap_socket(link, server_hostname=PEER_NAME))

@@ -4,7 +4,7 @@
 may decide the same move.  The second one then finds the task gone.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -44,10 +44,13 @@ class WatchedWorker:
 class WatchedQueue:
     """What is remembered of one queue."""
 
+    name: str
     backlogs: dict[str, Backlog] = field(default_factory=dict)
     """By the key of each list that has tasks."""
     kills: KillHistory = field(default_factory=KillHistory)
+    aside: tuple[KilledTask, ...] = ()
     failed_jobs: tuple[tuple[float, KilledTask], ...] = ()
+    """RQ's killed jobs, each with the time at which it was first seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +111,7 @@ def update_workers(
 def update_queues(
     connection: BlockingCacheConnection, before: QueueWatch, watch: QueueWatch, now_s: float, log: list[str]
 ) -> QueueWatch:
-    """Look at each queue, move its killed tasks, and build the report.  Adds the moves to `log`.  Raises OSError."""
+    """Look at each queue, move its killed tasks, and build the report.  Adds the moves and failures to `log`."""
     has_memory_run_out = before.memory_kills not in (None, watch.memory_kills)
     workers = dict(watch.workers)
     lists: dict[str, TaskLists] = {}
@@ -126,24 +129,30 @@ def update_queues(
             lists[address] = TaskLists(connection, layout, queue)
             hit_queues |= {address} if is_hit else set()
     queues = {}
-    late: list[LateQueue] = []
-    killed: list[KilledTask] = []
     for address, own in lists.items():
-        connection.send_command("SELECT", str(own.layout.database))
-        is_hit = address in hit_queues
-        watched, returned = _extend_backlogs(own, before.queues.get(address, WatchedQueue()), now_s, is_hit=is_hit)
-        if own.layout.library == "celery":
-            returned = [*returned, *own.list_retaken_tasks()] if is_hit else []
-            watched = replace(watched, kills=_move_tasks(own, watched.kills, returned, now_s, log))
-            killed += (KilledTask(own.queue, task.name, task.id, state.value) for task, state in own.list_aside())
-        elif own.layout.library == "rq":
-            watched = _update_failed_jobs(own, watched, now_s, is_hit=is_hit)
-            killed += (job for _, job in watched.failed_jobs)
-        if ages_s := [backlog.age_s for backlog in watched.backlogs.values() if backlog.is_behind]:
-            length = sum(backlog.paces[-1].length for backlog in watched.backlogs.values())
-            late.append(LateQueue(own.queue, max(ages_s), length))
-        queues[address] = watched
-    return replace(watch, workers=workers, queues=queues, report=_build_report(workers, late, killed, now_s))
+        queues[address] = before.queues.get(address, WatchedQueue(own.queue))
+        try:
+            queues[address] = _update_queue(own, queues[address], now_s, log, is_hit=address in hit_queues)
+        except OSError as failure:
+            log.append(f"the queue {own.queue!r} is not judged: {failure}")
+    return replace(watch, workers=workers, queues=queues, report=_build_report(workers, queues.values(), now_s))
+
+
+def _update_queue(
+    lists: TaskLists, before: WatchedQueue, now_s: float, log: list[str], *, is_hit: bool
+) -> WatchedQueue:
+    """`is_hit`: since the last look, one of its workers has lost a process when memory ran out."""
+    lists.connection.send_command("SELECT", str(lists.layout.database))
+    watched, returned = _extend_backlogs(lists, before, now_s, is_hit=is_hit)
+    if lists.layout.library == "rq":
+        return _update_failed_jobs(lists, watched, now_s, is_hit=is_hit)
+    if lists.layout.library != "celery":
+        return watched
+    if is_hit:
+        returned += lists.list_retaken_tasks()
+    kills = _move_tasks(lists, watched.kills, returned, now_s, log)
+    aside = tuple(KilledTask(lists.queue, task.name, task.id, state.value) for task, state in lists.list_aside())
+    return replace(watched, kills=kills, aside=aside)
 
 
 def _extend_backlogs(
@@ -185,9 +194,14 @@ def _update_failed_jobs(lists: TaskLists, watched: WatchedQueue, now_s: float, *
     return replace(watched, failed_jobs=tuple(jobs[: QueuesReport.MOST_ITEMS]))
 
 
-def _build_report(
-    workers: Mapping[str, WatchedWorker], late: list[LateQueue], killed: list[KilledTask], now_s: float
-) -> QueuesReport:
+def _build_report(workers: Mapping[str, WatchedWorker], queues: Iterable[WatchedQueue], now_s: float) -> QueuesReport:
+    late = []
+    killed: list[KilledTask] = []
+    for queue in queues:
+        killed += (*queue.aside, *(job for _, job in queue.failed_jobs))
+        if ages_s := [backlog.age_s for backlog in queue.backlogs.values() if backlog.is_behind]:
+            length = sum(backlog.paces[-1].length for backlog in queue.backlogs.values())
+            late.append(LateQueue(queue.name, max(ages_s), length))
     losses_s = {name: worker.lost_child_s for name, worker in workers.items() if worker.lost_child_s is not None}
     return QueuesReport(
         late=tuple(late),

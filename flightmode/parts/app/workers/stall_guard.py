@@ -11,11 +11,12 @@ not trust it.
 import json
 import os
 import signal
+import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, override
 from urllib.parse import urlsplit
 
 from flightmode.model.app import app_report
@@ -23,14 +24,29 @@ from flightmode.parts.app.workers.queue_survey import read_primary_info, survey_
 from flightmode.parts.app.workers.queue_watch import QueueWatch, update_queues, update_workers
 from flightmode.parts.app.workers.rules.stalls import Remedy, StallHistory, WorkerLook, decide_remedy, describe_stall
 from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_memory_kills, find_worker_programs
-from flightmode.parts.cache.blocking_connection import connect_blocking
+from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, connect_blocking
 from flightmode.path_exists import path_exists
 from flightmode.pki.private_files import write_public
 from flightmode.store import codec
 
 WATCH_FILE: Final = "queues.json"
 _ANSWER_S: Final = 10.0
+_LOOK_S: Final = 35.0
+"""The time for all commands of one look.  systemd ends the guard after 50 s, and it must act before that."""
 _SIGNALS: Final = {Remedy.TERMINATE: signal.SIGTERM, Remedy.KILL: signal.SIGKILL}
+
+
+@dataclass(frozen=True, slots=True)
+class _ConnectionWithDeadline(BlockingCacheConnection):
+    deadline_s: float
+
+    @override
+    def send_command(self, *words: str) -> Any:
+        left_s = self.deadline_s - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError(f"the look has taken {_LOOK_S:g} s")
+        self.link.settimeout(min(_ANSWER_S, left_s))
+        return super().send_command(*words)
 
 
 def guard_workers(cache_url: str, pids: Mapping[str, Collection[int]], directory: Path, now_s: float) -> list[str]:
@@ -78,9 +94,10 @@ def _look_at_workers(
     address = urlsplit(cache_url)
     watch = replace(before, memory_kills=count_memory_kills())
     looks: dict[str, WorkerLook] = {}
+    deadline_s = time.monotonic() + _LOOK_S
     try:
-        with connect_blocking(address.hostname or "", address.port or 0) as connection:
-            connection.link.settimeout(_ANSWER_S)
+        with connect_blocking(address.hostname or "", address.port or 0, within_s=_ANSWER_S) as unlimited:
+            connection = _ConnectionWithDeadline(unlimited.link, unlimited.replies, deadline_s)
             connection.send_command("AUTH", address.password or "")
             read_primary_info(connection)
             watch = update_workers(connection, watch, names, programs, now_s)
