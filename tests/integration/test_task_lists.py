@@ -133,3 +133,33 @@ def test_a_look_ends_at_its_deadline_and_writes_its_report(machine: Machine, mon
     assert time.monotonic() - began_s < 2.5
     assert "not judged" in line
     assert machine.read_stall() is None
+
+
+@pytest.mark.parametrize(("library", "key"), [("celery", "feeds"), ("rq", "queue:feeds")])
+@pytest.mark.parametrize("arrivals", [1, 20, 999, 1000, 2345])
+def test_the_tasks_that_still_wait_are_counted(
+    machine: Machine, connection: BlockingCacheConnection, library: str, key: str, arrivals: int
+) -> None:
+    admin = machine.admin
+    add, take = (admin.lpush, admin.rpop) if library == "celery" else (admin.rpush, admin.lpop)
+    lists = TaskLists(connection, replace(LAYOUT, library=library), "feeds")
+    add(key, *(f"old {number}" for number in range(30)))
+    first, _ = lists.read_list(key, "", is_hit=False)
+    assert first is not None
+    add(key, *(f"new {number}" for number in range(arrivals)))
+    for taken, survivors in ((7, 23), (22, 1), (1, 0)):
+        take(key, taken)
+        look, _ = lists.read_list(key, first.newest, is_hit=False)
+        assert look is not None
+        assert (look.survivors, look.length) == (survivors, survivors + arrivals)
+
+
+def test_a_backlog_of_large_tasks_is_not_copied_into_a_script(
+    machine: Machine, connection: BlockingCacheConnection
+) -> None:
+    machine.admin.lpush("feeds", *(f"{number:08000}" for number in range(1000)))
+    lists = TaskLists(connection, LAYOUT, "feeds")
+    first, _ = lists.read_list("feeds", "", is_hit=False)
+    assert first is not None
+    lists.read_list("feeds", first.newest, is_hit=False)
+    assert machine.admin.info("memory")["used_memory_lua"] < 1 << 20

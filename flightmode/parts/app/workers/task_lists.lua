@@ -1,5 +1,6 @@
 -- The actions of task_lists.py.  ARGV has the action's name and its arguments.  Each returns a flat list.
 local aside, unacked, unacked_index = KEYS[1], KEYS[2], KEYS[3]
+local PAGE, CHUNK = @page:d@, 20
 local actions = {}
 
 local function text(value)
@@ -29,8 +30,24 @@ local function read_unacked(tag)
     return (redis.call('HGET', unacked, tag) or ''):match('^%[(.*), ?([^,]*, ?"[^"]*")%]$')
 end
 
-local function find_message(key, tag, count)
-    for _, message in ipairs(redis.call('LRANGE', key, 0, count - 1)) do
+-- Iterates over at most `count` tasks from the newest on, after the first `skipped`.  Only Celery adds tasks on the left.
+-- It reads a few at a time, because tasks may be large, and a script's memory comes on top of the server's limit.
+local function iterate_tasks(key, library, skipped, count)
+    local chunk, position = {}, skipped
+    return function()
+        if position == skipped + count then return nil end
+        if #chunk == 0 then
+            local first, last = position, position + CHUNK - 1
+            if library ~= 'celery' then first, last = -last - 1, -first - 1 end
+            chunk = redis.call('LRANGE', key, first, last)
+        end
+        position = position + 1
+        return table.remove(chunk, library == 'celery' and 1 or #chunk)
+    end
+end
+
+local function find_message(key, tag)
+    for message in iterate_tasks(key, 'celery', 0, 5 * PAGE) do
         if message:find(tag, 1, true) and describe(message)[1] == tag then return message end
     end
 end
@@ -39,7 +56,7 @@ local function trial_key(tag)
     return 'flightmode:trial:' .. tag
 end
 
--- Returns the length, the newest task's digest, and the oldest task's ETA.  Only Celery adds tasks on the left.
+-- Returns the length, the newest task's digest, and the oldest task's ETA.
 function actions.summarize(key, library)
     if redis.call('TYPE', key).ok ~= 'list' then return {0, '', ''} end
     local newest = redis.call('LINDEX', key, library == 'celery' and 0 or -1)
@@ -47,21 +64,20 @@ function actions.summarize(key, library)
     return {redis.call('LLEN', key), redis.sha1hex(newest), eta}
 end
 
--- Reads one page, from the newest task on.  Returns how many tasks are left up to the one with this digest, or -1 if
--- the next page may have it.  The redelivered tasks before it follow.
+-- Searches one page for the task with this digest.  Returns its place in the queue, where 1 is the oldest task; or 0 if
+-- it is gone; or -1 if a later page may have it.  Then it describes the newer tasks that were delivered before.
 function actions.search(key, library, digest, skipped)
-    local first, last = tonumber(skipped), skipped + @page:d@ - 1
-    if library ~= 'celery' then first, last = -last - 1, -first - 1 end
-    local page = redis.call('LRANGE', key, first, last)
-    local result = {#page == @page:d@ and -1 or 0}
-    for number = 1, #page do
-        local message = page[library == 'celery' and number or #page + 1 - number]
-        if digest ~= '' and redis.sha1hex(message) == digest then
-            result[1] = redis.call('LLEN', key) - skipped - number + 1
-            break
+    local result = {-1}
+    local left = redis.call('LLEN', key) - skipped
+    for message in iterate_tasks(key, library, tonumber(skipped), PAGE) do
+        if redis.sha1hex(message) == digest then
+            result[1] = left
+            return result
         end
         if is_redelivered(message) then append(result, describe(message)) end
+        left = left - 1
     end
+    if left <= 0 then result[1] = 0 end
     return result
 end
 
@@ -94,7 +110,7 @@ function actions.set_aside(tag, outcome, ...)
     local message = read_unacked(tag)
     local source
     for _, key in ipairs({...}) do
-        if not message then message, source = find_message(key, tag, 5 * @page:d@), key end
+        if not message then message, source = find_message(key, tag), key end
     end
     if not message then return {} end
     redis.call('LPUSH', aside, message)
@@ -109,7 +125,7 @@ function actions.set_aside(tag, outcome, ...)
 end
 
 function actions.put_back(tag, key)
-    local message = find_message(aside, tag, 0)
+    local message = find_message(aside, tag)
     if not message then return {} end
     redis.call('LPUSH', key, message)
     redis.call('LREM', aside, 1, message)
