@@ -14,7 +14,7 @@ from flightmode.parts.app.workers.rules.backlogs import Backlog, extend_backlog
 from flightmode.parts.app.workers.rules.crashes import KILLED_S
 from flightmode.parts.app.workers.rules.memory_kills import KillHistory, ReturnedTask, decide_moves
 from flightmode.parts.app.workers.task_lists import TaskLists
-from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_page_faults
+from flightmode.parts.app.workers.worker_processes import WorkerProgram, read_loss_counter
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 _UNWATCHED_LOOKS: Final = 3
@@ -30,8 +30,8 @@ class WatchedWorker:
 
     process: str = ""
     """Empty while its unit runs no known library."""
-    child_faults: int = 0
-    """The page faults of its ended children.  It shows a child that began and died between two looks."""
+    loss_counter: int = 0
+    """See `read_loss_counter`.  It also shows a child that began and died between two looks."""
     ran_s: float = 0.0
     layout: QueueLayout | None = None
     silent_looks: int = 0
@@ -87,7 +87,7 @@ def update_workers(
         silent_looks = 1 + (worker.silent_looks if process == worker.process else 0)
         worker = replace(worker, process=process)
         if program is not None:
-            worker = replace(worker, ran_s=now_s, child_faults=count_page_faults(program.pid, of_ended_children=True))
+            worker = replace(worker, ran_s=now_s, loss_counter=read_loss_counter(program.pid))
         layout = worker.layout
         if layout and (now_s - worker.ran_s >= _ABSENT_S or (program and program.library != layout.library)):
             layout = None
@@ -120,7 +120,7 @@ def update_queues(
         if (layout := worker.layout) is None:
             continue
         earlier = before.workers.get(name, worker)
-        has_lost_process = (earlier.process, earlier.child_faults) != (worker.process, worker.child_faults)
+        has_lost_process = (earlier.process, earlier.loss_counter) != (worker.process, worker.loss_counter)
         is_hit = has_memory_run_out and has_lost_process
         if is_hit and layout.is_prefork and earlier.process == worker.process:
             workers[name] = replace(worker, lost_child_s=now_s)

@@ -140,6 +140,20 @@ def count_memory_kills() -> int:
     return int(count[1]) if count else 0
 
 
+def read_loss_counter(pid: int, root: Path = Path("/")) -> int:
+    """Return a number that changes when a child of this process is killed for lack of memory.
+
+    That is the count of such kills in its cgroup.  Without the memory controller of cgroup v2, it is the page faults
+    of its ended children, which any exit changes.  Source: the kernel's cgroup-v2.rst.
+    """
+    with suppress(OSError):
+        if cgroup := re.search(r"(?m)^0::/(.*)", (root / f"proc/{pid}/cgroup").read_text()):
+            events = (root / "sys/fs/cgroup" / cgroup[1] / "memory.events").read_text()
+            if count := re.search(r"(?m)^oom_kill (\d+)", events):
+                return int(count[1])
+    return count_page_faults(pid, of_ended_children=True)
+
+
 def _is_wrapper(process: _Process) -> bool:
     """A shell that runs a script has the script's name, so its first word counts too."""
     return process.program in _WRAPPERS or os.path.basename(process.command.partition(" ")[0]) in SHELLS

@@ -1,6 +1,8 @@
 """A queue rings only if it can't catch up, and a task is set aside only after it was killed twice."""
 
 import json
+import os
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from flightmode.parts.app.workers.rules.memory_kills import (
     TaskMoves,
     decide_moves,
 )
+from flightmode.parts.app.workers.worker_processes import read_loss_counter
 from tests.unit.health.workers_setup import HOLDER, build_status
 from tests.unit.parts.app.workers.application_setup import FakeRoot
 
@@ -134,3 +137,19 @@ def test_the_report_on_queues_reaches_the_status(tmp_path: Path, queues: object,
     findings = build_status(HOLDER, machine.watcher.read_report()).findings
     new = (finding for finding in findings if finding.code in ("FM897", "FM898"))
     assert [f"{finding.level} {finding.code} {finding.what}" for finding in new] == expected
+
+
+def test_a_child_that_only_exits_is_no_loss_where_the_cgroup_counts_kills(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    pid = os.getpid()
+    machine.write(f"/proc/{pid}/cgroup", "0::/app.slice/mail.service\n")
+
+    def is_changed_by_an_exit() -> bool:
+        before = read_loss_counter(pid, tmp_path)
+        subprocess.run(["/bin/true"], check=True)
+        return read_loss_counter(pid, tmp_path) != before
+
+    assert is_changed_by_an_exit()
+    machine.write("/sys/fs/cgroup/app.slice/mail.service/memory.events", "oom 5\noom_kill 2\noom_group_kill 0\n")
+    assert not is_changed_by_an_exit()
+    assert read_loss_counter(pid, tmp_path) == 2
