@@ -4,6 +4,7 @@ import os
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -163,3 +164,36 @@ def test_a_backlog_of_large_tasks_is_not_copied_into_a_script(
     assert first is not None
     lists.read_list("feeds", first.newest, is_hit=False)
     assert machine.admin.info("memory")["used_memory_lua"] < 1 << 20
+
+
+def test_a_task_that_stays_aside_is_tried_again_after_a_restart(
+    machine: Machine, connection: BlockingCacheConnection, channel: Any
+) -> None:
+    watch = QueueWatch({"mail": WatchedWorker("first", layout=LAYOUT)}, memory_kills=0)
+    minutes = count()
+
+    def look(times: int = 1, *, kills: int = 0, process: str = "") -> list[str]:
+        nonlocal watch
+        for _ in range(times):
+            worker = watch.workers["mail"]
+            worker = replace(worker, process=process or worker.process, loss_counter=worker.loss_counter + kills)
+            after = replace(watch, workers={"mail": worker}, memory_kills=worker.loss_counter)
+            watch = update_queues(connection, watch, after, 60.0 * next(minutes), [])
+        return [task.state for task in watch.report.killed]
+
+    def kill_twice() -> list[str]:
+        return_and_retake(channel)
+        assert look(kills=1) == []
+        (tag,) = machine.admin.hkeys("unacked")
+        channel.qos.reject(tag.decode(), requeue=True)
+        return look(kills=1)
+
+    send_task(channel)
+    assert kill_twice() == ["aside"]
+    assert look(6) == []
+    assert kill_twice() == ["stays-aside"]
+    assert look(30) == ["stays-aside"]
+    assert look(kills=1, process="after a kill") == ["stays-aside"]
+    assert look(process="after a deploy") == ["aside"]
+    assert look(6) == []
+    assert (machine.admin.llen("feeds"), machine.admin.hlen("unacked")) == (1, 0)

@@ -1,9 +1,5 @@
 """The guard learns where real workers have their queues, how old the tasks are, and which task exhausts the memory."""
 
-import re
-import shlex
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +10,7 @@ from flightmode.parts.app.workers.stall_guard import guard_workers, read_watch
 from flightmode.parts.app.workers.task_lists import TaskLists
 from flightmode.parts.app.workers.worker_processes import count_memory_kills, find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
-from tests.integration.stalled_workers_setup import CELERY, RQ, Machine, run_machine
+from tests.integration.stalled_workers_setup import CELERY, RQ, Machine, kill_group, run_machine
 from tests.memory_limit import limit_memory
 from tests.wait import WAIT_S, until_blocking
 
@@ -29,7 +25,6 @@ worker_pool_start_method = "spawn"
 imports = ["shop"]
 """
 REDELIVERED = '"redelivered": true, "retries"'
-RUNBOOK = Path(__file__).parents[2] / "docs/runbook/worker-problems.md"
 
 
 @pytest.fixture
@@ -163,9 +158,9 @@ def test_a_celery_task_that_exhausts_the_memory_is_set_aside_tried_again_and_kep
         assert machine.look(30) == []
         assert machine.admin.llen("flightmode:aside:celery") == 1
 
-    (command,) = re.findall(r"flightmode run -- python (.*flightmode:aside.*)", RUNBOOK.read_text())
-    variables = {"QUEUE_URL": machine.variables["URL"]}
-    subprocess.run([sys.executable, *shlex.split(command)], env=variables, check=True, timeout=WAIT_S)
+    kill_group(machine.worker)
+    machine.start_worker(QUICK)
+    assert ["put back" in line for line in machine.look(6)] == [True]
     machine.wait_for("big.done")
     machine.look()
     assert list_killed(machine) == []

@@ -6,6 +6,7 @@ may decide the same move.  The second one then finds the task gone.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import Final
 
 from flightmode.model.app.app_report import KilledTask, LateQueue, QueuesReport
@@ -22,6 +23,16 @@ _UNWATCHED_LOOKS: Final = 3
 _ABSENT_S: Final = 600.0
 """How long the queues of a worker that does not run are still watched."""
 _FAILED_JOB_S: Final = 86400.0
+"""How long a killed job of RQ is reported, if it stays among the failed ones."""
+
+
+class _Event(Enum):
+    """What has happened to a worker since the last look."""
+
+    STARTED = auto()
+    KILLED = auto()
+    """Its main process is gone, and the kernel has killed for lack of memory."""
+    CHILD_KILLED = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,33 +126,38 @@ def update_queues(
     has_memory_run_out = before.memory_kills not in (None, watch.memory_kills)
     workers = dict(watch.workers)
     lists: dict[str, TaskLists] = {}
-    hit_queues = set()
-    for name, worker in watch.workers.items():
-        if (layout := worker.layout) is None:
-            continue
-        earlier = before.workers.get(name, worker)
-        has_lost_process = (earlier.process, earlier.loss_counter) != (worker.process, worker.loss_counter)
-        is_hit = has_memory_run_out and has_lost_process
-        if is_hit and layout.is_prefork and earlier.process == worker.process:
-            workers[name] = replace(worker, lost_child_s=now_s)
+    events: dict[str, set[_Event | None]] = {}
+    for name, layout in watch.layouts.items():
+        event = _find_event(before.workers.get(name, WatchedWorker()), workers[name], has_memory_run_out)
+        if event is _Event.CHILD_KILLED and layout.is_prefork:
+            workers[name] = replace(workers[name], lost_child_s=now_s)
         for queue in layout.queues:
+            # Several workers may serve one queue.
             address = f"{layout.database} {layout.list_keys(queue)[0]}"
             lists[address] = TaskLists(connection, layout, queue)
-            hit_queues |= {address} if is_hit else set()
+            events.setdefault(address, set()).add(event)
     queues = {}
     for address, own in lists.items():
         queues[address] = before.queues.get(address, WatchedQueue(own.queue))
         try:
-            queues[address] = _update_queue(own, queues[address], now_s, log, is_hit=address in hit_queues)
+            queues[address] = _update_queue(own, queues[address], events[address], now_s, log)
         except OSError as failure:
             log.append(f"the queue {own.queue!r} is not judged: {failure}")
     return replace(watch, workers=workers, queues=queues, report=_build_report(workers, queues.values(), now_s))
 
 
+def _find_event(before: WatchedWorker, worker: WatchedWorker, has_memory_run_out: bool) -> _Event | None:
+    if worker.process == before.process:
+        return _Event.CHILD_KILLED if has_memory_run_out and worker.loss_counter != before.loss_counter else None
+    if has_memory_run_out and before.process:
+        return _Event.KILLED
+    return _Event.STARTED if worker.process else None
+
+
 def _update_queue(
-    lists: TaskLists, before: WatchedQueue, now_s: float, log: list[str], *, is_hit: bool
+    lists: TaskLists, before: WatchedQueue, events: set[_Event | None], now_s: float, log: list[str]
 ) -> WatchedQueue:
-    """`is_hit`: since the last look, one of its workers has lost a process when memory ran out."""
+    is_hit = _Event.KILLED in events or _Event.CHILD_KILLED in events
     lists.connection.send_command("SELECT", str(lists.layout.database))
     watched, returned = _extend_backlogs(lists, before, now_s, is_hit=is_hit)
     if lists.layout.library == "rq":
@@ -150,6 +166,9 @@ def _update_queue(
         return watched
     if is_hit:
         returned += lists.list_retaken_tasks()
+    elif _Event.STARTED in events:
+        # The worker may have new code, or more memory.
+        lists.forget_trials()
     kills = _move_tasks(lists, watched.kills, returned, now_s, log)
     aside = tuple(KilledTask(lists.queue, task.name, task.id, state.value) for task, state in lists.list_aside())
     return replace(watched, kills=kills, aside=aside)

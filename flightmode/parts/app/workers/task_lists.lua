@@ -133,4 +133,9 @@ function actions.put_back(tag, key)
     return {'moved'}
 end
 
+function actions.forget_trials()
+    for message in iterate_tasks(aside, 'celery', 0, PAGE) do redis.call('DEL', trial_key(describe(message)[1])) end
+    return {}
+end
+
 return actions[ARGV[1]](unpack(ARGV, 2))

@@ -88,6 +88,10 @@ class TaskLists:
         """Move a task to the end of its queue.  Returns False if another machine was faster."""
         return self._run("put_back", task.tag, self.layout.list_keys(self.queue)[0]) == ["moved"]
 
+    def forget_trials(self) -> None:
+        """Let each task that stays aside be tried again."""
+        self._run("forget_trials")
+
     def list_killed_jobs(self) -> list[KilledTask]:
         """Return the RQ jobs that have just failed because SIGKILL ended their process."""
         send = self.connection.send_command

@@ -24,7 +24,7 @@ from flightmode.model.text.printable import escape_unprintable
 
 _KILLED_TASK_OUTCOMES: Final[Mapping[str, str]] = {
     KilledTaskState.ASIDE: "Flightmode has set it aside, and will try it again",
-    KilledTaskState.STAYS_ASIDE: "Flightmode has tried it again, and now keeps it aside",
+    KilledTaskState.STAYS_ASIDE: "Flightmode has tried it again, and keeps it aside until a deploy or restart",
     KilledTaskState.FAILED: "RQ keeps it among its failed jobs",
 }
 

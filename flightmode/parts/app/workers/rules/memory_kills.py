@@ -5,7 +5,8 @@ evidence is such a *return*, at a look before which the kernel has killed for la
 process.  The second return sets the task aside.
 
 That can hit an innocent task: threads die together, and the kernel kills the largest process, whoever has filled the
-memory.  So each task is put back after a while, one at a time.  It stays aside only if it then dies without company.
+memory.  So each task is put back after a while, one at a time.  If it is then the only one that dies, it stays aside
+until a worker of its queue is started again.
 """
 
 from collections.abc import Sequence
