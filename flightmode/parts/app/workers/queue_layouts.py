@@ -157,7 +157,10 @@ def _list_named_queues(program: WorkerProgram) -> tuple[str, ...]:
 def _choose_layout(
     program: WorkerProgram, offered: Sequence[QueueLayout], siblings: Sequence[WorkerProgram]
 ) -> QueueLayout | None:
-    """Workers without `--hostname` share a name, and those in containers a pid.  Their commands tell them apart."""
+    """Pick the answer that is this worker's, by the queues that its command and those of its siblings name.
+
+    Several may fit, because Celery workers without `--hostname` share a name, and RQ workers in containers a pid.
+    """
     by_queues: dict[tuple[str, ...], QueueLayout] = {}
     for layout in offered:
         twin_states = by_queues[layout.queues].rq_states if layout.queues in by_queues else ()

@@ -19,7 +19,7 @@ from flightmode.parts.app.workers.worker_processes import WorkerProgram, read_lo
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 _UNWATCHED_LOOKS: Final = 3
-"""A worker that has not told its queues at so many looks is reported.  After that, only every tenth look searches."""
+"""A worker that has not told its queues at so many looks is reported."""
 _ABSENT_S: Final = 600.0
 """How long the queues of a worker that does not run are still watched."""
 _FAILED_JOB_S: Final = 86400.0
@@ -91,32 +91,45 @@ def update_workers(
     asked = []
     may_scan = False
     for name in {*names, *before.workers}:
-        worker = before.workers.get(name, WatchedWorker())
         program = programs.get(name)
-        process = program.identity if program else ""
-        is_known = process == worker.process and not worker.silent_looks
-        silent_looks = 1 + (worker.silent_looks if process == worker.process else 0)
-        worker = replace(worker, process=process)
-        if program is not None:
-            worker = replace(worker, ran_s=now_s, loss_counter=read_loss_counter(program.pid))
-        layout = worker.layout
-        if layout and (now_s - worker.ran_s >= _ABSENT_S or (program and program.library != layout.library)):
-            layout = None
-        if program is None or program.library != "celery" or not is_known:
-            worker = replace(worker, layout=layout and replace(layout, rq_states=()), silent_looks=silent_looks)
-            is_due = silent_looks <= _UNWATCHED_LOOKS or silent_looks % 10 == 0
-            # Celery logs an error for each question that it can't decode.
-            if program is not None and (is_due or program.library != "celery"):
-                asked.append(program)
-                may_scan |= is_due
+        worker = _follow_process(before.workers.get(name, WatchedWorker()), program, now_s)
         if name in names or worker.layout:
             workers[name] = worker
+        if program is not None and worker.silent_looks:
+            is_due = is_question_due(worker.silent_looks)
+            may_scan |= is_due
+            if is_due or program.library != "celery":
+                asked.append(program)
     layouts = learn_layouts(connection, asked, list(programs.values()), before.layouts, may_scan=may_scan)
     for name, layout in layouts.items():
         # A Celery that consumes nothing has stalled already, and its predecessor's queues are the better answer.
         if layout.queues or layout.library != "celery":
             workers[name] = replace(workers[name], layout=layout, silent_looks=0)
     return replace(before, workers=workers)
+
+
+def is_question_due(silent_looks: int) -> bool:
+    """The intervals double, because a Celery that accepts no JSON logs a critical error for each question."""
+    return silent_looks <= _UNWATCHED_LOOKS or silent_looks.bit_count() == 1
+
+
+def _follow_process(before: WatchedWorker, program: WorkerProgram | None, now_s: float) -> WatchedWorker:
+    """Count this look as silent, unless the worker is a Celery that has answered.  Others are read at each look."""
+    process = program.identity if program else ""
+    silent_looks = before.silent_looks + 1 if process == before.process else 1
+    layout = before.layout and replace(before.layout, rq_states=())
+    if program is None:
+        is_forgotten = now_s - before.ran_s >= _ABSENT_S
+        return replace(before, process=process, layout=None if is_forgotten else layout, silent_looks=silent_looks)
+    has_answered = program.library == "celery" and process == before.process and not before.silent_looks
+    return replace(
+        before,
+        process=process,
+        loss_counter=read_loss_counter(program.pid),
+        ran_s=now_s,
+        layout=layout if layout and layout.library == program.library else None,
+        silent_looks=0 if has_answered else silent_looks,
+    )
 
 
 def update_queues(

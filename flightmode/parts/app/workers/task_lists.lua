@@ -52,6 +52,7 @@ local function find_message(key, tag)
     end
 end
 
+-- The key exists once a task has been put back.  It says 'begun', or 'failed' if the task is to stay aside.
 local function trial_key(tag)
     return 'flightmode:trial:' .. tag
 end

@@ -39,6 +39,7 @@ class TaskLists:
     def read_list(self, key: str, newest_before: str, *, is_hit: bool) -> tuple[QueueLook | None, list[ReturnedTask]]:
         """Return a look, or None if the list is empty.  With `is_hit`, also its new tasks that were delivered before.
 
+        A queue is *hit* if one of its workers has just lost a process when memory ran out.
         It reads only the tasks that have arrived since `newest_before`.  If they are too many, all count as new.
         """
         length, newest, eta = self._run("summarize", key, self.layout.library)
@@ -79,7 +80,8 @@ class TaskLists:
     def set_aside(self, task: CeleryTask, *, is_alone: bool) -> bool:
         """Move a task that waits or is held.  Returns False if it is gone.
 
-        Celery then can't return the task, but a run that has begun goes on.
+        Celery then can't return the task, but a run that has begun goes on.  If that succeeds, the task runs twice.
+        With `is_alone`, a task that has been put back before has failed its trial, and stays aside.
         """
         outcome = "failed" if is_alone else "begun"
         return self._run("set_aside", task.tag, outcome, *self.layout.list_keys(self.queue)) == ["moved"]

@@ -27,9 +27,9 @@ class QueueLook:
 
     length: int
     newest: str
-    """The digest of the last task."""
+    """The digest of the newest task."""
     survivors: int
-    """How many tasks are left up to the last one of the previous look."""
+    """How many of the previous look's tasks still wait."""
     is_due: bool = True
     """False if the next task has an ETA in the future."""
 
@@ -99,7 +99,7 @@ def _cannot_catch_up(backlog: Backlog) -> bool:
     if is_too_slow or backlog.age_s >= DRAIN_S:
         return True
     has_new_tasks = last.length + taken > first.length
-    # A second batch lengthens the queue at only a few looks.
+    # A second batch lengthens the queue at only a few looks.  So it is enough if two thirds of them show a good pace.
     good_steps = sum(_drains_in_time(earlier, later) for earlier, later in pairwise(backlog.paces))
     drains = _drains_in_time(first, last) or 3 * good_steps >= 2 * len(backlog.paces)
     return backlog.age_s >= OLD_S and has_new_tasks and not drains

@@ -10,6 +10,7 @@ import pytest
 
 from flightmode.model.app import app_report
 from flightmode.model.app.app_report import KilledTaskState
+from flightmode.parts.app.workers.queue_watch import is_question_due
 from flightmode.parts.app.workers.rules.backlogs import Backlog, QueueLook, extend_backlog
 from flightmode.parts.app.workers.rules.memory_kills import (
     MOST_ASIDE,
@@ -153,3 +154,7 @@ def test_a_child_that_only_exits_is_no_loss_where_the_cgroup_counts_kills(tmp_pa
     machine.write("/sys/fs/cgroup/app.slice/mail.service/memory.events", "oom 5\noom_kill 2\noom_group_kill 0\n")
     assert not is_changed_by_an_exit()
     assert read_loss_counter(pid, tmp_path) == 2
+
+
+def test_a_silent_celery_is_asked_ever_less_often() -> None:
+    assert [look for look in range(1, 200) if is_question_due(look)] == [1, 2, 3, 4, 8, 16, 32, 64, 128]
