@@ -1,5 +1,6 @@
 """The guard on a real Redis, with tasks that kombu itself sends, takes and returns.  No worker runs."""
 
+import importlib
 import os
 import time
 from collections.abc import Iterator
@@ -8,7 +9,6 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-import kombu
 import pytest
 import redis
 
@@ -24,6 +24,9 @@ from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, 
 from tests.integration.stalled_workers_setup import Machine, run_machine
 
 pytestmark = pytest.mark.integration
+
+kombu: Any = importlib.import_module("kombu")
+"""It has no type annotations."""
 
 LAYOUT = QueueLayout(
     "celery", QUEUE_DATABASE, "", ("feeds",), unacked_key="unacked", unacked_index_key="unacked_index", is_prefork=True
@@ -54,7 +57,7 @@ def channel(machine: Machine) -> Iterator[Any]:
         yield broker.default_channel
 
 
-def send_task(channel: Any, queue: kombu.Queue = FEEDS, exchange: str = "", routing_key: str = "feeds") -> None:
+def send_task(channel: Any, queue: Any = FEEDS, exchange: str = "", routing_key: str = "feeds") -> None:
     headers = {"id": "7", "task": "shop.export"}
     kombu.Producer(channel).publish([], exchange=exchange, routing_key=routing_key, headers=headers, declare=[queue])
 
@@ -73,7 +76,7 @@ def return_and_retake(channel: Any, queue: str = "feeds") -> None:
     ],
 )
 def test_a_held_task_is_counted_for_its_queue_whatever_its_routing_key(
-    connection: BlockingCacheConnection, channel: Any, queue: kombu.Queue, exchange: str, routing_key: str
+    connection: BlockingCacheConnection, channel: Any, queue: Any, exchange: str, routing_key: str
 ) -> None:
     send_task(channel, queue, exchange, routing_key)
     return_and_retake(channel, queue.name)
@@ -185,7 +188,7 @@ def test_a_task_that_stays_aside_is_tried_again_after_a_restart(
         return_and_retake(channel)
         assert look(kills=1) == []
         (tag,) = machine.admin.hkeys("unacked")
-        channel.qos.reject(tag.decode(), requeue=True)
+        channel.qos.reject(kombu.utils.encoding.bytes_to_str(tag), requeue=True)
         return look(kills=1)
 
     send_task(channel)

@@ -1,15 +1,20 @@
 """The guard learns where real workers have their queues, how old the tasks are, and which task exhausts the memory."""
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from flightmode.model.app.cache import QUEUE_DATABASE
+from flightmode.model.app.cache import APP, QUEUE_DATABASE
+from flightmode.parts.app.workers.queue_survey import survey_workers
 from flightmode.parts.app.workers.stall_guard import guard_workers, read_watch
 from flightmode.parts.app.workers.task_lists import TaskLists
 from flightmode.parts.app.workers.worker_processes import count_memory_kills, find_worker_programs
 from flightmode.parts.cache.blocking_connection import connect_blocking
+from flightmode.parts.cache.provision.credentials import account_password, cache_url
+from tests.integration.cache_server import run_relayed_cache
+from tests.integration.server_dirs import room
 from tests.integration.stalled_workers_setup import CELERY, RQ, Machine, kill_group, run_machine
 from tests.memory_limit import limit_memory
 from tests.wait import WAIT_S, until_blocking
@@ -116,6 +121,31 @@ def test_a_celery_that_stalls_before_the_first_look_is_restarted(machine: Machin
     assert machine.look(3) == []
     assert "SIGTERM" in machine.look()[0]
     assert machine.read_stall() == ["restarted", "orders"]
+
+
+def test_the_guard_asks_a_celery_and_sees_it_poll_through_the_relay(tmp_path: Path) -> None:
+    with room("fm-cache-") as home, run_relayed_cache(home) as relayed, ExitStack() as stack:
+        admin = stack.enter_context(relayed.connect_directly("ams"))
+        machine = Machine(tmp_path, admin, account_password(home, APP), stack)
+        machine.cache_url = cache_url(relayed.config, home)
+        machine.variables |= {"URL": relayed.url, "C_FORCE_ROOT": "1"}
+        machine.configure_celery("task_serializer = 'pickle'\naccept_content = ['json', 'pickle']")
+        machine.start_worker(f"{QUICK} --without-gossip")
+        machine.run_code("task.apply_async(['stray'], queue='nobody'); send('first')")
+        machine.wait_for("first.done")
+        assert machine.look(5) == []
+        with connect_blocking("127.0.0.1", relayed.config.cache.port) as connection:
+            connection.send_command("AUTH", machine.password)
+            programs = find_worker_programs(machine.list_pids())
+
+            def list_guessed_heads() -> tuple[str, ...]:
+                return survey_workers(connection, programs, {})["mail"].heads
+
+            until_blocking(list_guessed_heads, "the stray task is not taken for its own", equals=())
+            machine.run_code("assert app.control.cancel_consumer('celery', reply=True, limit=1, timeout=60)")
+            until_blocking(list_guessed_heads, "it no longer polls")
+        machine.run_code("import time; time.sleep(1.5); send('second')")
+        assert "SIGTERM" in machine.look(4)[0]
 
 
 @pytest.mark.parametrize(("command", "key"), [(QUICK, "celery"), (RQ, "shop:queue:default")])
