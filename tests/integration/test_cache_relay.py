@@ -303,6 +303,25 @@ def test_a_worker_can_retry_a_task_while_new_ones_are_refused(cache: RelayedCach
         assert subprocess.check_output(argv, input=commands, text=True, timeout=WAIT_S).startswith(f"OK\n{reply}")
 
 
+def test_a_worker_can_still_retry_after_a_deploy_has_moved_it(cache: RelayedCache, cgroups: LabCgroups) -> None:
+    if cgroups.root is None:
+        pytest.skip("needs the right to create cgroups")
+    url = urlsplit(cache.url)
+    with cache.connect() as client:
+        fill_queue(client)
+        cache.connect_directly("ams").setrange("results", 100_000, "x")
+    unit = cgroups.root / worker_unit("replaced")
+    unit.mkdir()
+    argv = [*cgroups.command_prefix(unit.name), "redis-cli", "-p", str(url.port)]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as worker:
+        print(f"AUTH {url.username} {url.password}", file=worker.stdin)
+        assert worker.stdout is not None
+        assert worker.stdout.readline() == "OK\n"
+        (cgroups.root / WORKER / "cgroup.procs").write_text(str(worker.pid))
+        unit.rmdir()
+        assert worker.communicate("LPUSH retries task\n", WAIT_S)[0] == "1\n"
+
+
 def test_no_task_is_handed_out_while_its_worker_could_not_record_it(cache: RelayedCache) -> None:
     primary = cache.connect_directly("ams")
     with cache.connect() as client:

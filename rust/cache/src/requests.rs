@@ -40,6 +40,8 @@ pub struct Requests<'a, Server> {
     server: Server,
     expected: &'a ExpectedReplies,
     watch: &'a Watch,
+    /// Looked up once, at the start: a deploy removes the cgroup of a worker that is still finishing its tasks.
+    is_worker: bool,
     output: Vec<u8>,
     /// None if it is unknown.
     database: Option<u32>,
@@ -55,11 +57,13 @@ pub struct Requests<'a, Server> {
 
 impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     pub fn new(client: ReadHalf<'a>, server: Server, expected: &'a ExpectedReplies, watch: &'a Watch) -> Self {
+        let is_worker = is_tcp_worker(client.as_ref(), &watch.servers.settings.worker_cgroups);
         Self {
             client,
             server,
             expected,
             watch,
+            is_worker,
             output: Vec::new(),
             database: Some(0),
             transaction: None,
@@ -158,10 +162,6 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         self.database.is_some() && self.database == self.watch.servers.settings.cache_database
     }
 
-    fn is_worker(&self) -> bool {
-        is_tcp_worker(self.client.as_ref(), &self.watch.servers.settings.worker_cgroups)
-    }
-
     fn send(&mut self, message: &[u8], expected: Expected) {
         self.watch.count_sent_bytes(message.len());
         self.output.extend_from_slice(message);
@@ -217,12 +217,11 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             return Ok(true);
         }
         self.flush().await?;
-        Ok(memory::wait_for_room(self.watch, step, self.is_worker(), size_bytes).await)
+        Ok(memory::wait_for_room(self.watch, step, self.is_worker, size_bytes).await)
     }
 
     fn may_take(&self) -> bool {
-        let has_room = memory::may_take(self.watch, false) || memory::may_take(self.watch, self.is_worker());
-        has_room && !self.watch.is_stopping.get()
+        memory::may_take(self.watch, self.is_worker) && !self.watch.is_stopping.get()
     }
 
     async fn take_element(&mut self, pop: &Pop<'_>) -> io::Result<()> {
