@@ -21,7 +21,7 @@ pub enum Command<'a> {
     Exec,
     Discard,
     Select(Option<u32>),
-    /// It may block, or change the connection's account.
+    /// It may block, or change the connection's account.  So the relay's pending commands must go before it.
     Barrier,
     /// It starts or ends a subscription, so the number of its replies is unknown.
     Subscription,
@@ -35,12 +35,14 @@ pub struct Pop<'a> {
     pub lists: Vec<&'a [u8]>,
     /// `LEFT` or `RIGHT`.
     pub end: &'a [u8],
-    /// The list to which the element moves, and its end.
+    /// For a move: the destination list, and `LEFT` or `RIGHT`.
     pub destination: Option<[&'a [u8]; 2]>,
+    /// None: wait for ever.
     pub timeout: Option<Duration>,
 }
 
-/// Celery notes there what a worker has taken.  The copy of `take.lua` covers that, so the worker need not wait.
+/// The sorted set in which Celery records the tasks that workers have taken.  Until that write is replicated, the copy
+/// from `take.lua` protects the task, so the worker need not wait for the replicas.
 const TAKEN_BY_CELERY: &[u8] = b"unacked_index";
 
 pub fn classify(message: &[u8]) -> Command<'_> {
@@ -48,7 +50,7 @@ pub fn classify(message: &[u8]) -> Command<'_> {
         return classify_words(list_strings(message));
     }
     match classify_words(message.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())) {
-        // Somebody types it, perhaps with quotes.
+        // An inline command may have quoted arguments, which this does not parse.
         Command::BlockingPop(_) => Command::Barrier,
         command => command,
     }
@@ -71,7 +73,7 @@ fn classify_words<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Command<'a> 
         b"EVAL" | b"EVALSHA" | b"FCALL" => Command::Script,
         b"SELECT" => Command::Select(words.next().and_then(parse_word)),
         name @ (b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BRPOPLPUSH") => {
-            // The server knows the error message for wrong arguments.
+            // Wrong arguments go to the server, which answers with its usual error.
             parse_pop(name, &words.collect::<Vec<_>>()).map_or(Command::Barrier, Command::BlockingPop)
         }
         b"MULTI" => Command::Multi,

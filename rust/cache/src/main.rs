@@ -4,7 +4,8 @@
 //! what task libraries lack:
 //!
 //! - A command that may add a task is answered only when the replicas have it.
-//! - A blocking pop leaves a copy on the server until the client has had time to record the task.
+//! - A blocking pop leaves a *copy* of the task on the server.  The relay *releases* (deletes) it when the client has
+//!   had time to record the task.  A copy that nobody releases returns to its queue.
 //! - A nearly full server takes no new tasks, so that its workers have room to finish the old ones.
 //!
 //! Each module uses only those before it:
@@ -54,6 +55,7 @@ usage: flightmode-cache-relay DIRECTORY";
 const BACKLOG: u32 = 4096;
 /// How long the first clients wait for the Sentinels' first answers.
 const FIRST_ANSWERS: Duration = Duration::from_secs(2);
+/// At a stop, the time that the last release of a copy gets to reach the server.
 const RELEASED_WITHIN: Duration = Duration::from_millis(200);
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
@@ -93,9 +95,9 @@ async fn serve(servers: Servers) -> io::Result<()> {
     let watch = Watch::start(servers);
     spawn_local(accept_clients(listener, Rc::clone(&watch)));
     terminate.recv().await;
-    // A copy that is not released would repeat its task.
+    // Hand out no more tasks, and wait until their copies are released.  A copy that stays would repeat its task.
     watch.is_stopping.set(true);
-    while watch.last_release.get().elapsed() < RELEASED_WITHIN {
+    while watch.last_release_at.get().elapsed() < RELEASED_WITHIN {
         sleep(RELEASED_WITHIN).await;
     }
     Ok(())
@@ -116,7 +118,7 @@ async fn accept_clients(listener: TcpListener, watch: Rc<Watch>) {
     }
 }
 
-/// Ends with the primary's term, so that no reply of a former primary gets out afterwards.
+/// Closes the connection when the primary changes, so that no later reply of the former primary reaches the client.
 async fn serve_client(client: TcpStream, watch: Rc<Watch>) {
     let mut primary = watch.follow_primary();
     let Some(host) = primary.borrow_and_update().clone() else {
@@ -125,7 +127,7 @@ async fn serve_client(client: TcpStream, watch: Rc<Watch>) {
     tokio::select! {
         biased;
         _ = primary.changed() => {}
-        // A lost connection needs no line: the client sees it, and `watch` reports a server that doesn't answer.
+        // A lost connection is not logged: the client sees it, and `watch` reports a server that doesn't answer.
         Err(error) = relay(client, &host, &watch) => {
             if error.kind() == io::ErrorKind::InvalidData {
                 eprintln!("closed a connection: {error}");

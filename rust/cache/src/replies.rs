@@ -13,6 +13,7 @@ use crate::watch::Watch;
 
 /// The server answers this with an error in any state of a connection.  In a transaction, EXEC then fails too.
 pub const UNKNOWN_COMMAND: &str = "flightmode-relay-marker";
+/// The buffer shrinks to this after a large reply.
 const USUAL_BYTES: usize = 256 << 10;
 
 /// What to do with the server's next reply.
@@ -25,10 +26,10 @@ pub enum Expected {
     Drop,
     /// Send this error instead.
     Refusal(&'static str),
-    /// Pass all replies up to the one to `UNKNOWN_COMMAND`.  A subscriber's messages take the place of other replies,
-    /// and this brings the two sides in step again.
+    /// Pass everything until the error for `UNKNOWN_COMMAND`, and drop that.  A subscriber gets an unknown number of
+    /// messages, so this marks where replies match commands again.
     Marker,
-    /// It is the reply to `take.lua`.  The client gets an empty one only after its deadline.
+    /// It is the reply to `take.lua`, with the deadline of the client's pop.  Before that, an empty reply is dropped.
     Take(Option<Instant>, oneshot::Sender<TakeOutcome>),
 }
 
@@ -37,6 +38,7 @@ pub enum TakeOutcome {
     Taken(Vec<u8>),
     /// The client has got its timeout, or an error.
     Ended,
+    /// The lists were empty, and the client still waits.
     Empty,
 }
 
@@ -53,7 +55,7 @@ pub async fn pass_all(
     let mut output = Output::default();
     while messages.read_from(&mut server).await? {
         while let Some(reply) = messages.next_reply()? {
-            if output.add_reply(reply, &mut expected.borrow_mut()) == Replicated::NotYet {
+            if output.add_reply(reply, &mut expected.borrow_mut()) == Replication::Unconfirmed {
                 watch.wait_until_safe().await;
             }
         }
@@ -67,9 +69,10 @@ pub async fn pass_all(
 }
 
 #[derive(PartialEq)]
-enum Replicated {
-    NotYet,
-    AsFarAsNeeded,
+enum Replication {
+    /// WAIT has timed out, so the held replies may not be sent yet.
+    Unconfirmed,
+    Sufficient,
 }
 
 #[derive(Default)]
@@ -79,8 +82,8 @@ struct Output {
 }
 
 impl Output {
-    fn add_reply(&mut self, reply: &[u8], expected: &mut VecDeque<Expected>) -> Replicated {
-        // In RESP3, a message that answers no command has its own type.
+    fn add_reply(&mut self, reply: &[u8], expected: &mut VecDeque<Expected>) -> Replication {
+        // A RESP3 push message answers no command.
         let next = if reply[0] == b'>' { None } else { expected.pop_front() };
         match next.unwrap_or(Expected::Pass) {
             Expected::Pass => self.bytes.extend_from_slice(reply),
@@ -94,7 +97,7 @@ impl Output {
                     .and_then(|count| parse_word(count.trim_ascii()));
                 let is_confirmed = confirmations >= Some(replica_count);
                 if std::mem::take(&mut self.is_held) && !is_confirmed {
-                    return Replicated::NotYet;
+                    return Replication::Unconfirmed;
                 }
             }
             Expected::Drop => {}
@@ -105,10 +108,10 @@ impl Output {
                     self.bytes.extend_from_slice(reply);
                 }
             }
-            // Nobody listens if the client has left.  Its copy is then put back.
+            // The send fails if the client has left.  Its copy then returns to the queue.
             Expected::Take(deadline, outcome) => drop(outcome.send(self.add_take_reply(reply, deadline))),
         }
-        Replicated::AsFarAsNeeded
+        Replication::Sufficient
     }
 
     fn add_take_reply(&mut self, reply: &[u8], deadline: Option<Instant>) -> TakeOutcome {

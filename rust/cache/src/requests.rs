@@ -1,7 +1,8 @@
 //! Passes one client's commands to the server, and adds the relay's own.
 //!
 //! A blocking pop would lose its element if the reply never came, or went to a machine that has just died.  So
-//! `take.lua` takes its place, and BLMOVE from a list to itself does the waiting.
+//! the relay calls `take.lua` instead, which keeps a copy.  A script can't block, so between its calls the relay waits
+//! with a BLMOVE from the list to itself, which changes nothing.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -24,16 +25,24 @@ const TAKE_SCRIPT: &[u8] = include_bytes!("take.lua");
 const WAIT_MS: &[u8] = b"500";
 /// The time that a worker has to record a task, before its copy is released.  A failure meanwhile repeats the task.
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
-/// BLMOVE watches one list: the one that had the last element.  This often, the others get a look.
+/// BLMOVE watches only one list, the one that had the last element.  The others are polled at this interval.
 const POLL_OTHER_LISTS: Duration = Duration::from_millis(100);
-/// This often, an idle worker looks for copies to put back.
+/// A pop of one list still calls the script at this interval, to put back overdue copies.
 const POLL_COPIES: Duration = Duration::from_secs(2);
-/// A round can end at once, as when the script withholds the elements.
+/// Prevents a busy loop while a list has elements that the script does not hand out.
 const SHORTEST_ROUND: Duration = Duration::from_millis(20);
+/// The buffer shrinks to this after a large command.
 const USUAL_BYTES: usize = 256 << 10;
 
 const FULL: &str = "-OOM the cache is nearly full, and takes no new tasks. See: flightmode explain FM857\r\n";
 const NEEDS_REPLIES: &str = "-ERR Flightmode's cache does not support CLIENT REPLY\r\n";
+
+/// What the commands since MULTI may do.
+#[derive(Clone, Copy)]
+enum Transaction {
+    AddsNoTask,
+    MayAddTask,
+}
 
 pub struct Requests<'a, Server> {
     client: ReadHalf<'a>,
@@ -45,13 +54,14 @@ pub struct Requests<'a, Server> {
     output: Vec<u8>,
     /// None if it is unknown.
     database: Option<u32>,
-    /// In a transaction: whether it may add a task.
-    transaction: Option<bool>,
+    transaction: Option<Transaction>,
     /// Whether a reply is held for a WAIT that has not been sent.
     needs_wait: bool,
     /// This connection's name in `take.lua`.
     name: String,
+    /// When to release the copy of the last task.  None: there is no copy.
     release_at: Option<Instant>,
+    /// The list that had the last task.
     last_list: Vec<u8>,
 }
 
@@ -98,7 +108,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     }
 
     async fn close(mut self) -> io::Result<()> {
-        // A client that left without reading its last reply has reset the connection.
+        // A client that left without reading its last reply has reset the connection.  Then its copy must stay.
         if self.transaction.is_none() && self.client.as_ref().take_error()?.is_none() {
             self.release_copy();
             self.flush().await?;
@@ -109,13 +119,13 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     async fn pass_command(&mut self, message: &[u8]) -> io::Result<()> {
         let mut command = classify(message);
         match command {
-            // There it counts or locks, as for `cache.incr`.
-            Command::Script if self.is_at_cached_values() => command = Command::Plain,
+            // Scripts in that database count or lock, as `cache.incr` does, and add no task.
+            Command::Script if self.is_in_cache_database() => command = Command::Plain,
             Command::Select(database) => self.database = database.filter(|_| self.transaction.is_none()),
             Command::Reset => self.database = Some(0),
             _ => {}
         }
-        if !self.find_room(&command, message.len()).await? {
+        if !self.wait_for_room(&command, message.len()).await? {
             self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Refusal(FULL));
             return Ok(());
         }
@@ -123,12 +133,12 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             (Command::Nothing, _) => self.output.extend_from_slice(message),
             (Command::ClientReply, _) => self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Refusal(NEEDS_REPLIES)),
             (Command::Reset, _) | (Command::Subscription, None) => {
-                self.finish_own_commands();
+                self.send_pending_commands();
                 self.transaction = None;
                 self.output.extend_from_slice(message);
                 self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Marker);
             }
-            (Command::Exec, Some(true)) | (Command::Push | Command::Add | Command::Script, None) => {
+            (Command::Exec, Some(Transaction::MayAddTask)) | (Command::Push | Command::Add | Command::Script, None) => {
                 self.transaction = None;
                 let must_wait = !self.watch.is_primary_alone();
                 self.needs_wait |= must_wait;
@@ -139,16 +149,16 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
                 self.send(message, Expected::Pass);
             }
             (Command::Push | Command::Add | Command::Script, Some(_)) => {
-                self.transaction = Some(true);
+                self.transaction = Some(Transaction::MayAddTask);
                 self.send(message, Expected::Pass);
             }
             (Command::Multi, None) => {
                 self.send_wait();
-                self.transaction = Some(false);
+                self.transaction = Some(Transaction::AddsNoTask);
                 self.send(message, Expected::Pass);
             }
             (Command::Barrier | Command::Select(_), None) => {
-                self.finish_own_commands();
+                self.send_pending_commands();
                 self.send(message, Expected::Pass);
             }
             (Command::BlockingPop(pop), None) => self.take_element(&pop).await?,
@@ -158,7 +168,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         Ok(())
     }
 
-    fn is_at_cached_values(&self) -> bool {
+    fn is_in_cache_database(&self) -> bool {
         self.database.is_some() && self.database == self.watch.servers.settings.cache_database
     }
 
@@ -173,7 +183,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         self.expected.borrow_mut().push_back(expected);
     }
 
-    /// One WAIT covers all commands that the client has sent together.
+    /// Sends a WAIT if a reply is held for one.  One WAIT covers all commands that the client has sent together.
     fn send_wait(&mut self) {
         if std::mem::take(&mut self.needs_wait) {
             let replica_count = self.watch.servers.settings.count_replicas();
@@ -191,8 +201,8 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         }
     }
 
-    /// After the client's next command, they would come too late, or reach another database.
-    fn finish_own_commands(&mut self) {
+    /// Sends the release and the WAIT now, before a command that may block them or change the database.
+    fn send_pending_commands(&mut self) {
         if self.transaction.is_none() {
             self.release_copy();
         }
@@ -207,7 +217,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         self.server.flush().await
     }
 
-    async fn find_room(&mut self, command: &Command<'_>, size_bytes: usize) -> io::Result<bool> {
+    async fn wait_for_room(&mut self, command: &Command<'_>, size_bytes: usize) -> io::Result<bool> {
         let step = match command {
             Command::Push => Step::Push,
             Command::Add | Command::Script => Step::Add,
@@ -226,7 +236,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
 
     async fn take_element(&mut self, pop: &Pop<'_>) -> io::Result<()> {
         self.send_wait();
-        // The script's first call releases it.
+        // The script releases the previous copy before it takes a task.
         self.release_at = None;
         let deadline = pop.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut may_take = self.may_take();
@@ -237,8 +247,8 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             match self.wait_for_outcome(outcome).await? {
                 TakeOutcome::Taken(list) => {
                     self.last_list = list;
-                    self.watch.last_release.set(Instant::now() + RELEASE_AFTER);
-                    self.release_at = Some(self.watch.last_release.get());
+                    self.watch.last_release_at.set(Instant::now() + RELEASE_AFTER);
+                    self.release_at = Some(self.watch.last_release_at.get());
                     return Ok(());
                 }
                 TakeOutcome::Ended => return Ok(()),
@@ -279,12 +289,13 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             POLL_COPIES
         };
         let left = deadline.map_or(interval, |deadline| deadline.saturating_duration_since(Instant::now()));
-        // A timeout of 0 has no end.
+        // The 2 ms keep the timeout above 0, which would mean for ever.
         let timeout_s = format!("{:.3}", interval.min(left).as_secs_f64() + 0.002);
         let words = [b"BLMOVE", list, list, pop.end, pop.end, timeout_s.as_bytes()];
         self.send_own(&words, Expected::Drop);
     }
 
+    /// Fails if the client has left, so that the copy of a task that it never got is not released.
     async fn wait_for_outcome(&mut self, outcome: oneshot::Receiver<TakeOutcome>) -> io::Result<TakeOutcome> {
         let mut next_byte = [0];
         let outcome = tokio::select! {
@@ -292,7 +303,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             Ok(0) | Err(_) = self.client.peek(&mut next_byte) => return Err(io::ErrorKind::UnexpectedEof.into()),
             outcome = outcome => outcome.map_err(io::Error::other)?,
         };
-        // The client's next commands hide its end from `peek`.
+        // `peek` misses the end of the stream if the client has sent further commands before it.
         tokio::select! {
             biased;
             Ok(state) = self.client.ready(Interest::READABLE) => {

@@ -1,16 +1,18 @@
 //! Decides which server is the primary, and when a task that it has taken may be acknowledged.  Pure.
 //!
-//! A task is safe once the replicas have it.  A primary without a replica must go on too.  But a primary that is cut off
-//! has no replica either, and is about to be replaced.  The Sentinels tell the two apart: the primary may work *alone*
-//! only if most of them have heard from it well after its replicas fell behind, and none is replacing it.  Losing a
-//! task then takes a second fault.
+//! A task is safe once the replicas have it.  A primary without a replica must go on too.  But a primary that is cut
+//! off has no replica either, and is about to be replaced.  The Sentinels tell the two apart.  The primary is
+//! *undisputed* if most of them have heard from it well after its replicas fell behind, and none is replacing it.  Only
+//! then may it work *alone*, without waiting for replicas.  Losing a task then takes a second fault.
 //!
 //! Times are seconds of this machine's monotonic clock.
 
 use std::collections::VecDeque;
 
-/// A replica confirms its position every second, even when nobody waits for it.
+/// The Sentinels must have heard from the primary this long after the replicas fell behind.  A healthy replica confirms
+/// its position every second, so it never seems this far behind.
 const HEARD_AFTER_S: f64 = 1.5;
+/// How long the primary must stay undisputed before it works alone.
 /// A Sentinel may begin a failover on votes that it collected just before the others heard from the primary again.
 const UNDISPUTED_S: f64 = 0.5;
 
@@ -48,9 +50,9 @@ pub struct CacheState {
     last_primary: Option<String>,
     /// When this relay regained contact with an unchanged primary.  It may have missed the start of a failover.
     regained_s: f64,
-    /// The times and offsets of the primary's reports that no replica has caught up with, oldest first.
+    /// The times and offsets of the primary's reports that some replica has not caught up with, oldest first.
     unreplicated: VecDeque<(f64, u64)>,
-    /// A replica has everything that was written before this time.
+    /// All replicas have everything that was written before this time.
     replicated_s: f64,
     undisputed_since_s: Option<f64>,
     is_alone: bool,
@@ -79,7 +81,7 @@ impl CacheState {
         self.primary.as_deref()
     }
 
-    /// Whether the primary's word is enough.
+    /// Whether tasks are acknowledged without waiting for the replicas.
     pub fn is_alone(&self) -> bool {
         self.is_alone
     }
@@ -92,7 +94,7 @@ impl CacheState {
     /// Records an answer of the Sentinel with that index, or its absence.
     pub fn record_sentinel(&mut self, index: usize, asked_s: f64, report: Option<SentinelReport>, now_s: f64) {
         self.sentinels[index] = Attempt { asked_s, report };
-        let primary = self.count_votes();
+        let primary = self.find_majority_primary();
         if primary != self.primary {
             if primary.is_some() {
                 if self.last_primary.is_none() || self.last_primary == primary {
@@ -104,7 +106,7 @@ impl CacheState {
             self.replicated_s = f64::NEG_INFINITY;
             self.forget_replication();
         } else if !self.is_undisputed() {
-            self.end_solitude();
+            self.stop_working_alone();
         }
     }
 
@@ -119,10 +121,10 @@ impl CacheState {
             self.replicated_s = reported_s;
         }
         if !self.is_undisputed() {
-            return self.end_solitude();
+            return self.stop_working_alone();
         }
         self.is_alone = asked_s - *self.undisputed_since_s.get_or_insert(now_s) >= UNDISPUTED_S;
-        // Of the reports that are too old to matter, one is enough.
+        // Bounds the list during a long outage.  One old report still shows that the replicas are behind.
         while self.unreplicated.get(1).is_some_and(|(at_s, _)| asked_s - at_s > 60.0) {
             self.unreplicated.pop_front();
         }
@@ -130,10 +132,10 @@ impl CacheState {
 
     fn forget_replication(&mut self) {
         self.unreplicated.clear();
-        self.end_solitude();
+        self.stop_working_alone();
     }
 
-    fn end_solitude(&mut self) {
+    fn stop_working_alone(&mut self) {
         self.undisputed_since_s = None;
         self.is_alone = false;
     }
@@ -146,7 +148,7 @@ impl CacheState {
         2 * self.list_reports().filter(|report| agrees(report)).count() > self.sentinels.len()
     }
 
-    fn count_votes(&self) -> Option<String> {
+    fn find_majority_primary(&self) -> Option<String> {
         let mut names = self.list_reports().map(|report| &report.primary);
         names
             .find(|name| self.is_majority(|report| report.primary == **name))

@@ -42,17 +42,18 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// A task waits for all of them.  One that still follows a former primary confirms what it is about to discard.
+    /// A task waits for all replicas.  One is not enough: after a failover, it may still follow the former primary, and
+    /// confirm a task that it will discard.
     pub fn count_replicas(&self) -> usize {
         self.servers.len() - 1
     }
 }
 
-/// The way to the servers and Sentinels.
+/// The settings and credentials for connections to the servers and Sentinels.
 pub struct Servers {
     pub settings: Settings,
     directory: PathBuf,
-    /// The contents of the TLS files, and what was built from them.  It holds the sessions that can be resumed.
+    /// The contents of the TLS files, and the connector built from them.  It is kept so that TLS sessions can resume.
     tls: RefCell<Option<([Vec<u8>; 2], TlsConnector)>>,
 }
 

@@ -15,7 +15,7 @@ use crate::resp::{Messages, invalid_data, is_error, list_strings, parse_word, wr
 use crate::settings::{ServerStream, Servers};
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// A relay that is cut off with the primary gives it up before the Sentinels do, which is after 5 s.
+/// Shorter than the Sentinels' 5 s, so that a relay that is cut off with the primary drops it before a failover.
 const ANSWER_WITHIN: Duration = Duration::from_millis(2500);
 
 /// The primary's memory at its last answer, in bytes.
@@ -23,8 +23,8 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(2500);
 pub struct Memory {
     pub used: u64,
     pub limit: u64,
-    /// What this machine's clients have sent since it was asked.
-    pub sent: u64,
+    /// What this machine's clients have sent since the primary was asked.
+    pub sent_since: u64,
     /// Since when it has been too full for new tasks.
     pub full_since: Option<Instant>,
 }
@@ -33,13 +33,14 @@ pub struct Memory {
 pub struct Watch {
     pub servers: Servers,
     pub memory: Cell<Memory>,
-    /// When the last copy that this relay has left on the server is released.
-    pub last_release: Cell<Instant>,
+    /// When this relay will have released all its copies of tasks.
+    pub last_release_at: Cell<Instant>,
     pub is_stopping: Cell<bool>,
     started: Instant,
     state: RefCell<CacheState>,
     primary: watch::Sender<Option<String>>,
     ask_primary_now: Notify,
+    /// Signals the end of each attempt to ask the primary.
     primary_asked: Notify,
 }
 
@@ -49,7 +50,7 @@ impl Watch {
         let watch = Rc::new(Self {
             servers,
             memory: Cell::default(),
-            last_release: Cell::new(Instant::now()),
+            last_release_at: Cell::new(Instant::now()),
             is_stopping: Cell::new(false),
             started: Instant::now(),
             state: RefCell::new(CacheState::new(sentinel_count)),
@@ -72,7 +73,7 @@ impl Watch {
         self.state.borrow().is_alone() || self.servers.settings.count_replicas() == 0
     }
 
-    /// Waits until all that the primary has answered so far may be acknowledged.
+    /// Waits until every write that the primary has answered so far may be acknowledged.
     pub async fn wait_until_safe(&self) {
         let written_s = self.now_s();
         while !self.state.borrow().may_acknowledge(written_s) {
@@ -87,7 +88,7 @@ impl Watch {
 
     pub fn count_sent_bytes(&self, count: usize) {
         self.memory.update(|memory| Memory {
-            sent: memory.sent + count as u64,
+            sent_since: memory.sent_since + count as u64,
             ..memory
         });
     }
@@ -100,7 +101,7 @@ impl Watch {
         let settings = &self.servers.settings;
         let group = settings.group.as_bytes();
         let mut link = Link::new(&self.servers, &settings.sentinels[index], settings.sentinel_port);
-        // During a failover, only the second names the new primary.
+        // During a failover, only the second command names the new primary.
         let commands: [&[&[u8]]; 2] = [
             &[b"SENTINEL", b"MASTER", group],
             &[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", group],
@@ -132,7 +133,7 @@ impl Watch {
         let mut link = Link::new(&self.servers, host, self.servers.settings.server_port);
         loop {
             let asked_s = self.now_s();
-            let sent_before = self.memory.get().sent;
+            let sent_before = self.memory.get().sent_since;
             let replies = link.ask(&[&[b"INFO", b"replication", b"memory"]]).await;
             let info = replies.as_ref().and_then(|replies| list_strings(&replies[0]).next());
             let info = String::from_utf8_lossy(info.unwrap_or_default());
@@ -149,7 +150,7 @@ impl Watch {
             self.memory.update(|memory| Memory {
                 used,
                 limit,
-                sent: memory.sent - sent_before,
+                sent_since: memory.sent_since - sent_before,
                 full_since: is_full.then(|| memory.full_since.unwrap_or_else(Instant::now)),
             });
             self.primary_asked.notify_waiters();
