@@ -6,8 +6,8 @@
 //!   and could deadlock tasks that need two connections.
 //! - A free server goes to a waiting page first.
 //! - While pages take much longer than usual, the number of the workers' servers is halved again
-//!   and again. It grows by one while they don't. If pages stay slow beside a single worker, the
-//!   workers are not the cause, and that duration becomes the usual one.
+//!   and again. It grows by one while they don't. If pages stay slow although workers have only
+//!   their lane, no limit can help, and that duration becomes the usual one.
 //! - Workers always have one *lane*, which goes before pages and ignores that limit. It is free
 //!   again when its server is checked in, or after a while: that worker may be waiting for
 //!   another one.
@@ -35,8 +35,12 @@ const SLOW_FACTOR: f64 = 3.0;
 const SLOW_MARGIN_S: f64 = 0.005;
 /// The most that counts as usual if workers have been busy since the pool's start.
 const ASSUMED_USUAL_S: f64 = 0.02;
-/// After this long at a limit of one, the workers' remaining servers are not the cause either.
-const DRAINED_AFTER_S: f64 = 300.0;
+/// The weight of one window in the pages' long average.
+const AVERAGE_WEIGHT: f64 = 0.02;
+/// A server that a worker has held for longer is taken for an idle session, and not blamed.
+const BLAMED_FOR_S: f64 = 300.0;
+/// The limit stays for this many windows without blame, so that the usual duration can settle.
+const LEARNING_WINDOWS: u32 = 12;
 /// The limit is lifted when no window has ended for this long.
 const NO_PAGES_S: f64 = 10.0;
 
@@ -48,27 +52,32 @@ struct PageWindow {
     total_s: f64,
     /// The most servers that workers have held at once.
     worker_peak: usize,
+    /// Workers have held a server that a limit could have denied them.
+    is_blamed: bool,
 }
 
-/// How many servers workers may hold while pages are slow, and since when.
-#[derive(Clone, Copy, Debug)]
-struct WorkerLimit {
-    servers: usize,
-    since_s: f64,
+#[derive(Debug)]
+struct HeldServer {
+    node: NodeId,
+    /// Until when it may be blamed for slow pages. One that came through the lane never is.
+    blamed_until_s: f64,
 }
 
 /// The servers that workers hold, and how many they may hold.
 #[derive(Debug, Default)]
 pub(super) struct WorkerShare {
-    held: BTreeMap<ServerId, NodeId>,
+    held: BTreeMap<ServerId, HeldServer>,
     /// The server in the lane, and when the lane is free again at the latest.
     lane: Option<(ServerId, f64)>,
     waits_count_from_s: Option<f64>,
-    limit: Option<WorkerLimit>,
+    /// How many servers workers may hold while pages are slow.
+    limit: Option<usize>,
     window: PageWindow,
     usual_s: Option<f64>,
+    /// The long average of the pages' durations beside workers.
+    average_s: f64,
     was_slow: bool,
-    previous_peak: usize,
+    windows_since_blame: Option<u32>,
 }
 
 impl WorkerShare {
@@ -82,7 +91,7 @@ impl WorkerShare {
 
     /// How many more servers the limit and the lane allow.
     pub(super) fn room(&self) -> usize {
-        let most = self.limit.map_or(usize::MAX, |limit| limit.servers);
+        let most = self.limit.unwrap_or(usize::MAX);
         let below_limit = most.saturating_sub(self.held.len());
         below_limit.max(usize::from(self.is_lane_free()))
     }
@@ -93,12 +102,15 @@ impl WorkerShare {
     }
 
     fn count_held_on(&self, node: NodeId) -> usize {
-        self.held.values().filter(|held_on| **held_on == node).count()
+        self.held.values().filter(|held| held.node == node).count()
     }
 
     /// Notes a grant to a worker, who must get the next one before `timeout_s` are over.
     pub(super) fn on_granted(&mut self, server: ServerId, node: NodeId, now_s: f64, timeout_s: f64) {
-        self.held.insert(server, node);
+        let is_blamed = !self.is_lane_free();
+        let blamed_until_s = if is_blamed { now_s + BLAMED_FOR_S } else { now_s };
+        self.held.insert(server, HeldServer { node, blamed_until_s });
+        self.window.is_blamed |= is_blamed;
         let lane_s = (LANE_S * self.held.len() as f64).min(timeout_s / 2.0);
         self.lane.get_or_insert((server, now_s + lane_s));
         self.waits_count_from_s = Some(now_s);
@@ -121,45 +133,53 @@ impl WorkerShare {
             return;
         }
         let mean_s = window.total_s / f64::from(window.transactions);
-        let worker_peak = window.worker_peak;
-        self.window = PageWindow {
+        let next_window = PageWindow {
             since_s: now_s,
             worker_peak: self.held.len(),
+            is_blamed: self.held.values().any(|held| now_s < held.blamed_until_s),
             ..PageWindow::default()
         };
-        let is_drained = |limit: WorkerLimit| limit.servers == 1 && now_s >= limit.since_s + DRAINED_AFTER_S;
-        // The first pages after a flood have waited in it.
-        let previous_peak = std::mem::replace(&mut self.previous_peak, worker_peak);
-        let may_blame_workers = worker_peak.max(previous_peak) > 1 && !self.limit.is_some_and(is_drained);
-        let is_slow = self.judge_pages(mean_s, may_blame_workers);
-        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
-        let before = self.limit.map_or(usize::MAX, |limit| limit.servers);
-        let servers = match (is_slow, was_slow && may_blame_workers && worker_peak > 1) {
-            (true, true) => (before.min(worker_peak) / 2).max(1),
-            (true, false) => before,
-            (false, _) => before.saturating_add(1),
+        let ended = std::mem::replace(&mut self.window, next_window);
+        self.windows_since_blame = if ended.is_blamed {
+            Some(0)
+        } else {
+            self.windows_since_blame.map(|windows| windows.saturating_add(1))
         };
-        if servers != before {
-            let since_s = now_s;
-            self.limit = (servers < size).then_some(WorkerLimit { servers, since_s });
+        // The first pages after a flood have waited in it.
+        let may_blame_workers = matches!(self.windows_since_blame, Some(0 | 1));
+        let is_learning = matches!(self.windows_since_blame, Some(2..LEARNING_WINDOWS));
+        let usual_s = self.learn_usual_s(mean_s, may_blame_workers);
+        let is_slow = mean_s > SLOW_FACTOR * usual_s + SLOW_MARGIN_S;
+        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
+        if is_slow && was_slow && ended.is_blamed {
+            let servers = self.limit.unwrap_or(usize::MAX).min(ended.worker_peak);
+            self.limit = Some((servers / 2).max(1));
+        } else if !is_slow && !is_learning {
+            self.limit = self.limit.map(|servers| servers + 1);
         }
+        self.limit.take_if(|servers| *servers >= size);
     }
 
-    /// Returns whether pages are slow, and learns their usual duration. That rises only if workers
-    /// can't be the cause, or it would follow a flood that grows slowly. It rises by about a quarter at most,
-    /// so that a failover does not become usual.
-    fn judge_pages(&mut self, mean_s: f64, may_blame_workers: bool) -> bool {
-        let (most_s, weight) = match (may_blame_workers, self.usual_s) {
-            (true, usual_s) => (usual_s.unwrap_or(ASSUMED_USUAL_S), 0.05),
-            (false, usual_s) => (
-                usual_s.map_or(f64::INFINITY, |usual_s| 2.0 * usual_s + SLOW_MARGIN_S),
-                0.25,
-            ),
+    /// Updates the pages' usual duration, and returns it.
+    ///
+    /// It rises only if workers can't be the cause, or it would follow a flood that grows slowly. It
+    /// rises by about a quarter at most, so that a failover does not become usual. It falls by an
+    /// eighth at most, and beside workers only with a long average. Otherwise it would approach the
+    /// fastest window, and pages whose durations vary would always seem slow.
+    fn learn_usual_s(&mut self, mean_s: f64, may_blame_workers: bool) -> f64 {
+        let usual_s = match (may_blame_workers, self.usual_s) {
+            (true, None) => mean_s.min(ASSUMED_USUAL_S),
+            (true, Some(usual_s)) => {
+                self.average_s += AVERAGE_WEIGHT * (mean_s - self.average_s);
+                return *self.usual_s.insert(usual_s.min(self.average_s));
+            }
+            (false, None) => mean_s,
+            (false, Some(usual_s)) => {
+                usual_s + (mean_s - usual_s).min(usual_s + SLOW_MARGIN_S).max(-usual_s / 2.0) / 4.0
+            }
         };
-        let sample_s = mean_s.min(most_s);
-        let usual_s = self.usual_s.get_or_insert(sample_s);
-        *usual_s += weight * (sample_s - *usual_s);
-        mean_s > SLOW_FACTOR * *usual_s + SLOW_MARGIN_S
+        self.average_s = usual_s;
+        *self.usual_s.insert(usual_s)
     }
 
     pub(super) fn tick(&mut self, now_s: f64, size: usize) {

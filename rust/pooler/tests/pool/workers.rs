@@ -25,6 +25,8 @@ fn ask(pool: &mut Pool, client: u64, routing: RouteOptions, now_s: f64) -> Vec<(
 enum Work {
     Cpu(f64),
     Sleep(f64),
+    /// It sleeps for the first time, but one in so many for the second.
+    Mixed(f64, u64, f64),
 }
 
 /// A database whose cores are shared equally, with 40 workers that always have another statement.
@@ -36,6 +38,7 @@ struct Site {
     running: BTreeMap<ServerId, (u64, Work)>,
     asked_s: BTreeMap<u64, f64>,
     next_page: u64,
+    random: u64,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +69,7 @@ impl Site {
             running: BTreeMap::new(),
             asked_s: BTreeMap::new(),
             next_page: FIRST_PAGE,
+            random: 1,
         }
     }
 
@@ -82,9 +86,18 @@ impl Site {
         acts.extend(log_in(&mut self.pool, &acts, self.now_s));
         assert!(!acts.iter().any(|act| matches!(act, PoolAction::Expired { .. })));
         for (client, server) in granted(&acts) {
-            let work = if client < FIRST_PAGE { self.task } else { page };
+            let work = self.draw(if client < FIRST_PAGE { self.task } else { page });
             self.running.insert(server, (client, work));
         }
+    }
+
+    fn draw(&mut self, work: Work) -> Work {
+        let Work::Mixed(common_s, one_in, rare_s) = work else {
+            return work;
+        };
+        self.random = self.random * 48_271 % 0x7fff_ffff;
+        let is_rare = self.random.is_multiple_of(one_in);
+        Work::Sleep(if is_rare { rare_s } else { common_s })
     }
 
     /// Lets time pass while a page comes every `every_s`.
@@ -124,7 +137,7 @@ impl Site {
         let finished = self.running.extract_if(.., |_, (_, work)| {
             let (left_s, speed) = match work {
                 Work::Cpu(left_s) => (left_s, speed),
-                Work::Sleep(left_s) => (left_s, 1.0),
+                Work::Sleep(left_s) | Work::Mixed(left_s, ..) => (left_s, 1.0),
             };
             *left_s -= STEP_S * speed;
             *left_s < STEP_S / 1_000.0
@@ -229,4 +242,40 @@ fn pages_stay_fast_beside_statements_that_need_ten_seconds() {
     let outcome = site.run(120.0, 0.2, Work::Cpu(0.02));
     assert!(outcome.mean_page_s() < 0.1, "{}", outcome.mean_page_s());
     assert!(outcome.tasks >= 15, "{}", outcome.tasks);
+}
+
+/// The share of their tasks that workers finish beside pages whose duration does not depend on them. Before the
+/// workers start, there are only `earlier` pages.
+fn share_of_tasks(task_s: f64, earlier: Work, page: Work) -> f64 {
+    let mut site = Site::new(Work::Sleep(task_s), WORKER, LATER);
+    site.run(20.0, 0.05, earlier);
+    site.start_workers();
+    site.run(100.0, 0.05, page);
+    site.run(300.0, 0.05, page).tasks as f64 / (300.0 / task_s * SIZE as f64)
+}
+
+#[test]
+fn workers_lose_little_beside_pages_whose_durations_vary_widely() {
+    let pages = [Work::Mixed(0.01, 20, 0.8), Work::Mixed(0.01, 5, 0.3)];
+    let shares = pages.map(|page| [0.5, 10.0].map(|task_s| share_of_tasks(task_s, page, page)));
+    assert!(shares.as_flattened().iter().all(|share| *share > 0.85), "{shares:?}");
+}
+
+#[test]
+fn workers_with_long_transactions_recover_when_pages_change_for_good() {
+    let pages = [Work::Mixed(0.01, 5, 0.3), Work::Sleep(0.2)];
+    let shares = pages.map(|page| [0.5, 10.0].map(|task_s| share_of_tasks(task_s, Work::Sleep(0.01), page)));
+    assert!(shares.as_flattened().iter().all(|share| *share > 0.85), "{shares:?}");
+}
+
+#[test]
+fn a_lasting_flood_does_not_become_usual() {
+    let means_s = [0.5, 10.0].map(|task_s| {
+        let mut site = Site::new(Work::Cpu(task_s), WORKER, LATER);
+        site.run(5.0, 0.2, Work::Cpu(0.02));
+        site.start_workers();
+        site.run(900.0, 0.2, Work::Cpu(0.02));
+        site.run(200.0, 0.2, Work::Cpu(0.02)).mean_page_s()
+    });
+    assert!(means_s.iter().all(|mean_s| *mean_s < 0.1), "{means_s:?}");
 }
