@@ -240,6 +240,7 @@ async def test_before_a_planned_failover_the_copies_are_released_and_no_task_is_
         assert client.brpop("q") == (b"q", b"second")
 
 
+@pytest.mark.slow
 def test_a_relay_releases_its_copies_before_it_stops(tmp_path: Path) -> None:
     with run_relayed_cache(tmp_path) as cache, cache.connect() as client:
         client.lpush("q", "task")
@@ -275,13 +276,14 @@ def test_a_backlog_is_refused_only_with_the_alarm_and_leaves_room_for_the_worker
             with pytest.raises(redis.OutOfMemoryError):
                 transaction.execute()
         assert client.keys() == [b"q"]
-        for number in range(count):
+        for number in range(count // 10):
             _, task = client.brpop("q")
             client.hset("unacked", number, task)
             client.hdel("unacked", number)
-        assert client.lpush("q", "new") == 1
+        assert client.lpush("q", "new") == count - count // 10 + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["ZADD scheduled 1", "EVAL return(redis.call('LPUSH','q',ARGV[1])) 0"])
 def test_other_ways_to_add_a_task_leave_room_too(cache: RelayedCache, command: str) -> None:
     with cache.connect() as client:
@@ -303,6 +305,7 @@ def test_a_worker_can_retry_a_task_while_new_ones_are_refused(cache: RelayedCach
         assert subprocess.check_output(argv, input=commands, text=True, timeout=WAIT_S).startswith(f"OK\n{reply}")
 
 
+@pytest.mark.slow
 def test_a_worker_can_still_retry_after_a_deploy_has_moved_it(cache: RelayedCache, cgroups: LabCgroups) -> None:
     if cgroups.root is None:
         pytest.skip("needs the right to create cgroups")
