@@ -17,6 +17,7 @@ SUBJECTS: Mapping[str, str] = {
     "adopt": "adopt* fallback postgres_adopted rehearsal user_archive",
     "alerts": "alarms hangs",
     "api": "api_* *_over_https a_node_that_is_down node_client green* phone_certificates retired_certificates",
+    "background": "background_work",
     "backups": "backup_gaps page_of_backups first_storage_is_lost",
     "cache": "cache* django_cache eviction* old_libraries queues",
     "cli": "cli_* agent_command init_power_cut run_and_logs",
@@ -63,7 +64,7 @@ SUBJECTS: Mapping[str, str] = {
     "undo": "undo* integration/test_changes.py restorer row_sessions",
     "upgrade": "checks/test_oldest_supported_release released_names rollout/ stored_data/ upgrade drain/test_temporary",
     "witness": "witness_wal/ witness_* wal_program complete_standby forced_failover_* long_solo",
-    "workers": "worker* *_workers",
+    "workers": "worker* *_workers task_lists watched_queues",
 }
 """Each subject with its further tests, as shell patterns.
 
