@@ -195,6 +195,21 @@ def test_a_task_that_no_worker_has_read_is_put_back_in_its_place(cache: RelayedC
     assert primary.keys() == [b"q"]
 
 
+def test_a_moved_task_that_its_worker_has_finished_is_not_put_back(cache: RelayedCache) -> None:
+    """The copy is never released, as when the relay dies."""
+    primary = cache.connect_directly("ams")
+    primary.lpush("q", "task")
+    with log_in(cache) as link:
+        send(link, "BLMOVE q busy RIGHT LEFT 0")
+        link.recv(1, socket.MSG_PEEK)
+    assert primary.lrem("busy", 1, "task") == 1
+    (owner,) = primary.zrange(DUE, 0, -1)
+    primary.zadd(DUE, {owner: 0})
+    with cache.connect() as client:
+        assert client.brpop("q", 0.01) is None
+    assert primary.keys() == []
+
+
 @pytest.mark.parametrize(
     "then", ["waits", "leaves", "BRPOP q 0.01", "SELECT 1", "SUBSCRIBE news", "XREAD BLOCK 0 STREAMS s $"]
 )

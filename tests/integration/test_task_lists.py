@@ -13,13 +13,13 @@ import pytest
 import redis
 
 from flightmode.model.app.cache import QUEUE_DATABASE
-from flightmode.parts.app.workers import stall_guard
+from flightmode.parts.app.workers import queue_layouts, stall_guard
 from flightmode.parts.app.workers.queue_layouts import QueueLayout
 from flightmode.parts.app.workers.queue_survey import survey_workers
 from flightmode.parts.app.workers.queue_watch import QueueWatch, WatchedWorker, update_queues
 from flightmode.parts.app.workers.rules.stalls import Activity
 from flightmode.parts.app.workers.task_lists import TaskLists
-from flightmode.parts.app.workers.worker_processes import WorkerProgram
+from flightmode.parts.app.workers.worker_processes import WorkerProgram, count_page_faults, read_inner_pid
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection, connect_blocking
 from tests.integration.stalled_workers_setup import Machine, run_machine
 
@@ -200,3 +200,45 @@ def test_a_task_that_stays_aside_is_tried_again_after_a_restart(
     assert look(process="after a deploy") == ["aside"]
     assert look(6) == []
     assert (machine.admin.llen("feeds"), machine.admin.hlen("unacked")) == (1, 0)
+
+
+def test_a_child_that_ends_while_memory_suffices_gets_no_task_set_aside(
+    machine: Machine, connection: BlockingCacheConnection, channel: Any
+) -> None:
+    """Where the cgroup counts no kills, `worker_max_tasks_per_child` changes the loss counter too."""
+    watch = QueueWatch({"mail": WatchedWorker("first", layout=LAYOUT)}, memory_kills=0)
+    send_task(channel)
+    for minute in range(1, 4):
+        channel.basic_get("feeds").reject(requeue=True)
+        message = channel.basic_get("feeds")
+        after = replace(watch, workers={"mail": replace(watch.workers["mail"], loss_counter=minute)})
+        watch = update_queues(connection, watch, after, 60.0 * minute, [])
+        assert (watch.report.killed, watch.report.short_of_memory) == ((), ())
+        message.reject(requeue=True)
+    assert machine.admin.llen("feeds") == 1
+
+
+@pytest.mark.parametrize("names", [{}, {"unacked_key": "held", "unacked_index_key": "held_since"}])
+def test_a_held_task_is_found_under_the_key_prefix_that_celery_reports(
+    machine: Machine, connection: BlockingCacheConnection, monkeypatch: pytest.MonkeyPatch, names: dict[str, str]
+) -> None:
+    options = {"global_keyprefix": "shop-", **names}
+
+    def answer(_connection: object, database: int, prefix: str, *_: object) -> list[tuple[str, str, Any]]:
+        stats = {
+            "pid": read_inner_pid(IDLE_CELERY.pid),
+            "rusage": {"minflt": count_page_faults(IDLE_CELERY.pid)},
+            "pool": {},
+            "broker": {"transport_options": options},
+        }
+        replies = [("stats", "celery@ams", stats), ("active_queues", "celery@ams", [{"name": "feeds"}])]
+        return replies if (database, prefix) == (QUEUE_DATABASE, "shop-") else []
+
+    monkeypatch.setattr(queue_layouts, "ask_celery_workers", answer)
+    with kombu.Connection(machine.variables["URL"], transport_options=options) as broker:
+        send_task(broker.default_channel)
+        return_and_retake(broker.default_channel)
+        layouts = queue_layouts.learn_layouts(connection, [IDLE_CELERY], [IDLE_CELERY], {}, may_scan=True)
+        connection.send_command("SELECT", str(QUEUE_DATABASE))
+        returned = TaskLists(connection, layouts["mail"], "feeds").list_retaken_tasks()
+        assert [sighting.task.name for sighting in returned] == ["shop.export"]

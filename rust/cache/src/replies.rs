@@ -128,3 +128,24 @@ impl Output {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_is_held_unless_every_replica_has_confirmed_it() {
+        for (reply, is_confirmed) in [
+            (":0\r\n", false),
+            (":1\r\n", false),
+            ("-ERR\r\n", false),
+            (":2\r\n", true),
+        ] {
+            let mut expected = VecDeque::from([Expected::Hold, Expected::Confirmation(2)]);
+            let mut output = Output::default();
+            output.add_reply(b":7\r\n", &mut expected);
+            let replication = output.add_reply(reply.as_bytes(), &mut expected);
+            assert_eq!(replication == Replication::Sufficient, is_confirmed, "{reply}");
+        }
+    }
+}

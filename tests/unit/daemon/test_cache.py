@@ -16,6 +16,7 @@ from flightmode.parts.cache.redis_admin_client import CacheAdminClient
 from flightmode.pki import CertificateAuthority
 from flightmode.store import codec
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, THREE_SERVERS, WHOLE, WIT, seen
+from tests.wait import NEVER_S
 
 PAUSE = "CLIENT PAUSE 30000 WRITE"
 SWAPPED = seen(CacheServerState(FRA), replace(REPLICA, host=AMS, follows=FRA), names=(FRA,) * 3, candidates=(AMS,))
@@ -132,6 +133,21 @@ def test_a_primary_waits_for_its_replica_before_and_during_the_pause(node: Node)
     node.offsets = [None, 9, 10, 10, None, 11]
     node.run("hand-over", AMS, WHOLE, seen(names=(FRA,) * 3))
     assert (node.offsets, node.sent[-1][1]) == ([], "SENTINEL FAILOVER cache")
+
+
+def test_a_primary_pauses_as_soon_as_the_copies_of_taken_tasks_are_released(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy_counts = [2, 1, 0]
+
+    def count_copies(_host: str) -> int:
+        assert node.sent == []
+        return copy_counts.pop(0)
+
+    monkeypatch.setattr(CacheAdminClient, "withhold_tasks", AsyncMock(side_effect=count_copies))
+    monkeypatch.setattr(hand_over, "_RELEASES_S", NEVER_S)
+    node.run("hand-over", AMS, WHOLE, seen(names=(FRA,) * 3))
+    assert (copy_counts, node.sent[0]) == ([], (AMS, PAUSE))
 
 
 @pytest.mark.parametrize("offset", [9, None])

@@ -105,6 +105,11 @@ def test_tasks_that_die_together_are_put_back_one_at_a_time() -> None:
     assert put_back == {5: BIG, 11: INNOCENT}
 
 
+def test_a_task_is_not_blamed_alone_if_another_dies_with_it_for_the_first_time() -> None:
+    moves = run_looks([ReturnedTask(INNOCENT)], [ReturnedTask(INNOCENT), ReturnedTask(BIG)])
+    assert moves[-1] == TaskMoves((INNOCENT,), is_alone=False)
+
+
 def test_the_number_of_moves_is_limited() -> None:
     many = [ReturnedTask(CeleryTask(str(number), "", "")) for number in range(50)]
     assert len(run_looks(many, many)[-1].set_aside) == MOST_PER_LOOK
