@@ -34,6 +34,7 @@ enum Fault {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_field_names, reason = "the suffix is the unit")]
 struct Sentinel {
     next_ping_s: f64,
     heard_s: f64,
