@@ -18,7 +18,7 @@ from flightmode.model.traffic.customer_verdict import CustomerVerdict
 OPTIONAL_KEYS: Final = frozenset(
     {"release", "processes", "updates_due", "backups", "backups_unknown", "mute"}
     | {"tasks", "counted_s", "succeeded", "failed", "failed_slices", "fails_remotely"}
-    | {"earlier_failed", "worked_earlier", "has_worked"}
+    | {"earlier_failed", "worked_earlier", "has_worked", "unwatched"}
 )
 """The keys of `FullStatus`, and those that 0.3.0 does not send."""
 

@@ -65,7 +65,7 @@ _CODES: Final[Mapping[PreventiveCheck, str]] = {
     PreventiveCheck("flightmode status", "It shows the cache's servers and Sentinels."): "780 781 782 783 784 857",
     PreventiveCheck(
         "flightmode preflight", "It says NO-GO for a worker in trouble, and for local files."
-    ): "846 847 848 849 850 851 852 867 881 882 883 886 887",
+    ): "846 847 848 849 850 851 852 867 881 882 883 886 887 897 898",
     PreventiveCheck(
         "flightmode drill alert", "It sends everyone a test alarm, and waits for their answer."
     ): "963 966 967 976",
