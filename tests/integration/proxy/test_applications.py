@@ -90,6 +90,9 @@ async def test_an_application_notices_nothing_of_a_failover(here: Live) -> None:
         assert killed.errors is not None
         assert killed.errors.has_only_allowed_errors
         assert switched.errors == ClientErrorSummary(0, 0, 0, ()), others.faults
+        leader = (await here.picture()).state.leader
+        fewest = f"SELECT least({', '.join(f'(SELECT count(*) FROM {name}_orders)' for name in PROGRAMS)})"
+        await until(lambda: here.sql(leader, fewest), "each has over 50 orders", holds=lambda rows: rows[0][0] > 50)
         for each in running.values():
             each.send_signal(signal.SIGTERM)
         said = {name: await each.communicate() for name, each in running.items()}
