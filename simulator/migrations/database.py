@@ -2,12 +2,16 @@
 
 import asyncio
 import json
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, cast
 
+import psycopg
+
+from flightmode.parts.app.migration import fence
 from flightmode.parts.app.migration.rules import messages, schema
 from flightmode.parts.app.migration.rules.locks import LockWait
 from flightmode.parts.app.migration.rules.messages import Message
@@ -18,6 +22,8 @@ _DEADLOCK_TIMEOUT_S: Final = 1.0
 _NOTICES_LOSS_S: Final = 6.0
 """TCP's keepalive and `client_connection_check_interval` end the statement of a lost client after this time."""
 _TABLE_OID: Final = 16384
+COUNT_COMMITS: Final = "SELECT count(*) FROM migrations"
+"""How a tool learns which transactions are still due."""
 
 
 def now_s() -> float:
@@ -50,6 +56,62 @@ def connect_peers() -> tuple[Peer, Peer]:
     return Peer(readers[0], other), Peer(readers[1], one)
 
 
+@dataclass(slots=True)
+class Network:
+    """The way from one machine to the server.  While that machine is paused, its messages stay on the way."""
+
+    is_running: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def __post_init__(self) -> None:
+        self.is_running.set()
+
+
+@dataclass(frozen=True, slots=True)
+class _Cursor:
+    row: tuple[int] | None
+
+    async def fetchone(self) -> tuple[int] | None:
+        return self.row
+
+
+@dataclass(slots=True, eq=False)
+class WatchConnection:
+    """A guard's own connection, which answers the queries of `fence.py`."""
+
+    database: MigrationDatabase
+    network: Network
+    closed: bool = False
+    token: int | None = None
+    _silence: asyncio.TimerHandle | None = None
+
+    async def execute(self, query: str, parameters: Sequence[int] = ()) -> _Cursor:
+        database = self.database
+        await self.network.is_running.wait()
+        await database.is_up.wait()
+        if self.closed:
+            raise psycopg.OperationalError
+        if self._silence is not None or query == fence.LIMIT_SILENCE:
+            self._restart_timeout()
+        if query == fence.TAKE_RUN_LOCK:
+            database.run_lock = database.run_lock or self
+            return _Cursor((1,) if database.run_lock is self else None)
+        if query == fence.END_SESSIONS:
+            return _Cursor((1,) if [backend.cancel() for backend in database.session_locks] else None)
+        if query == fence.TAKE_TOKEN:
+            (self.token,) = parameters
+        return _Cursor(None)
+
+    def close(self) -> None:
+        self.closed = True
+        if self.database.run_lock is self:
+            self.database.run_lock = None
+
+    def _restart_timeout(self) -> None:
+        if self._silence is not None:
+            self._silence.cancel()
+        self._silence = asyncio.get_running_loop().call_later(fence.SILENCE_S, self.close)
+
+
 class MigrationDatabase:
     """Readers share the table.  A migration wants it alone, and new readers queue behind that wish."""
 
@@ -58,6 +120,10 @@ class MigrationDatabase:
         """How long each statement takes, once it has its lock."""
         self.columns = {f"old{number}" for number in range(3)}
         self.commits = 0
+        self.applied = list[str]()
+        """The statements of all committed transactions."""
+        self.run_lock: WatchConnection | None = None
+        self.session_locks = set[asyncio.Task[None]]()
         self.readers = dict[int, bool]()
         """The pids that share the table, and whether each is autovacuum."""
         self.is_up = asyncio.Event()
@@ -101,15 +167,17 @@ class MigrationDatabase:
             waits.append(LockWait("shop", migration, "relation", "AccessShareLock", 1, "1"))
         return waits
 
-    def connect(self) -> Peer:
+    def connect(self, network: Network) -> Peer:
         client, server = connect_peers()
-        self._backends.add(asyncio.create_task(self._serve(server)))
+        self._backends.add(asyncio.create_task(self._serve(server, network)))
         return client
 
     def replace_server(self) -> None:
         """End all sessions, as a failover does."""
         for backend in self._backends:
             backend.cancel()
+        if self.run_lock is not None:
+            self.run_lock.close()
         for pid in list(self.readers):
             self._remove_reader(pid)
 
@@ -117,29 +185,34 @@ class MigrationDatabase:
         self.readers.pop(pid, None)
         self._reader_left.set()
 
-    async def _serve(self, peer: Peer) -> None:
+    async def _serve(self, peer: Peer, network: Network) -> None:
         with closing(peer.writer), suppress(EOFError):
             first = await peer.read(has_kind=False)
             await self.is_up.wait()
             if not first.body.startswith(messages.CANCEL_CODE):
-                await self._answer_session(peer, messages.parse_startup(first)[b"application_name"].decode())
+                await self._answer_session(peer, network, messages.parse_startup(first)[b"application_name"].decode())
             elif self._statement is not None:
                 self._statement.cancel()
 
-    async def _answer_session(self, peer: Peer, name: str) -> None:
+    async def _answer_session(self, peer: Peer, network: Network, name: str) -> None:
         status = messages.IDLE
         columns = set(self.columns)
+        statements = list[str]()
+        backend = asyncio.current_task()
+        assert backend is not None
         try:
             while True:
                 peer.send(Message(messages.READY, status))
                 while (message := await peer.read()).kind not in messages.ENDS_REQUEST:
                     continue
                 await asyncio.sleep(0.002)
+                await network.is_running.wait()
                 await self.is_up.wait()
                 match text := message.read_string():
                     case "BEGIN" | "COMMIT" | "ROLLBACK":
                         if text == "COMMIT":
-                            self._commit(columns)
+                            self._commit(columns, statements)
+                        statements = []
                         self._unlock(name)
                         columns = set(self.columns)
                         status = b"T" if text == "BEGIN" else messages.IDLE
@@ -148,12 +221,20 @@ class MigrationDatabase:
                         rows = [[column, 25, -1, False, False] for column in sorted(columns)]
                         catalog = json.dumps([[_TABLE_OID, "public", "orders", rows]])
                         peer.send(Message(messages.ROW, bytes(6) + catalog.encode()))
+                    case _ if text == COUNT_COMMITS:
+                        peer.send(Message(messages.ROW, bytes(6) + b"%d" % self.commits))
+                    case _ if token := re.search(r"pg_advisory_lock_shared.* objid = (\d+)", text, re.DOTALL):
+                        self.session_locks.add(backend)
+                        is_held = self.run_lock is not None and self.run_lock.token == int(token[1])
+                        peer.send(Message(messages.ROW, bytes(6) + (b"t" if is_held else b"f")))
                     case _ if text in self.work_s:
+                        statements.append(text)
                         response = await self._execute(peer, name, text, columns)
                         status = messages.FAILED if response.kind == messages.ERROR else status
                         peer.send(response)
         finally:
             self._unlock(name)
+            self.session_locks.discard(backend)
 
     async def _execute(self, peer: Peer, name: str, text: str, columns: set[str]) -> Message:
         statement = self._statement = asyncio.create_task(self._work(name, text))
@@ -169,7 +250,7 @@ class MigrationDatabase:
             self._unlock(name)
             return Message(messages.ERROR, f"C{messages.QUERY_CANCELED}\0\0".encode())
         if " DROP " in text:
-            columns.remove(text.split()[-1])
+            columns.discard(text.split()[-1])
         return Message(messages.COMPLETE, f"{text.split()[0]}\0".encode())
 
     async def _work(self, name: str, text: str) -> None:
@@ -203,8 +284,9 @@ class MigrationDatabase:
             self._queued_since_s = None
             self._is_free.set()
 
-    def _commit(self, columns: set[str]) -> None:
+    def _commit(self, columns: set[str], statements: Sequence[str]) -> None:
         if columns != self.columns:
             self._on_incompatible_commit()
         self.columns = columns
         self.commits += 1
+        self.applied += statements

@@ -2,18 +2,18 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
+from typing import Any, cast
 
-from flightmode.parts.app.migration.events import EventKind, GuardSettings, MigrationEvent
+from flightmode.parts.app.migration.events import STOPPED, EventKind, GuardSettings, MigrationEvent
 from flightmode.parts.app.migration.guard import MigrationGuard
 from flightmode.parts.app.migration.hold import GuardHold
-from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
 from flightmode.parts.app.migration.rules import messages
 from flightmode.parts.app.migration.rules.messages import Message
 from flightmode.parts.app.migration.session import Peer
-from simulator.migrations.database import MigrationDatabase, connect_peers
+from simulator.migrations.database import COUNT_COMMITS, MigrationDatabase, Network, WatchConnection, connect_peers
 
 Transactions = Sequence[Sequence[str]]
 
@@ -27,8 +27,8 @@ class GuardFiles:
 
 
 class _Hold(GuardHold):
-    def __init__(self, settings: GuardSettings, lease: GuardLease, files: GuardFiles) -> None:
-        super().__init__(settings, lease)
+    def __init__(self, settings: GuardSettings, files: GuardFiles) -> None:
+        super().__init__(settings)
         self._files = files
 
     def tell(self, kind: EventKind, text: str = "") -> None:
@@ -39,62 +39,72 @@ class _Hold(GuardHold):
 
 
 class _Watch(LockWatch):
-    def __init__(self, database: MigrationDatabase) -> None:
+    def __init__(self, database: MigrationDatabase, network: Network) -> None:
         super().__init__("", 0, "")
         self._database = database
+        self._network = network
 
-    async def read_clock_s(self) -> float:
-        """The lease is not modelled, so it never expires."""
-        return 0.0
-
-    async def keep_watching(self, is_needed: Callable[[], bool]) -> None:
-        self.is_connected.set()
-        while True:
-            await self._database.is_up.wait()
-            self.waits = self._database.list_waits() if is_needed() else []
-            if self.awaited:
-                self.awaited &= {str(pid) for pid in self._database.readers}
-            await asyncio.sleep(POLL_S)
+    async def _watch(self, is_needed: Callable[[], bool]) -> None:
+        with closing(WatchConnection(self._database, self._network)) as connection:
+            self.is_connected.set()
+            while True:
+                await self.fence.maintain(cast(Any, connection))
+                await self._database.is_up.wait()
+                self.waits = self._database.list_waits() if is_needed() else []
+                if self.awaited:
+                    self.awaited &= {str(pid) for pid in self._database.readers}
+                await asyncio.sleep(POLL_S)
 
 
 class SimulatedGuard(MigrationGuard):
-    """The guard with its sessions.  Only its sockets, its files and its query of the locks are replaced."""
+    """The guard with its sessions and fence.  Only its sockets, its files and its query of the waits are replaced."""
 
-    def __init__(self, database: MigrationDatabase, files: GuardFiles, budget_s: float) -> None:
-        settings = GuardSettings("", 0, budget_s, "", True, "", "")
+    def __init__(
+        self, database: MigrationDatabase, network: Network, files: GuardFiles, settings: GuardSettings
+    ) -> None:
         super().__init__(settings, {"DATABASE_URL": ""})
         self._database = database
-        self._hold = _Hold(settings, self._lease, files)
-        self._watch = _Watch(database)
+        self._network = network
+        self._hold = _Hold(settings, files)
+        self._watch = _Watch(database, network)
 
-    async def migrate(self, transactions: Transactions) -> bool:
-        """Return whether all have committed."""
+    async def migrate(self, transactions: Transactions) -> str:
+        """Return the output of a failed run, or an empty text if all have committed."""
         client, relay = connect_peers()
-        async with asyncio.TaskGroup() as group:
-            watching = group.create_task(self._watch.keep_watching(self._has_active_session))
-            judging = group.create_task(self._keep_judging())
-            serving = group.create_task(self._serve(relay.reader, relay.writer))
-            has_succeeded = await run_tool(client, transactions)
-            await serving
-            watching.cancel()
-            judging.cancel()
-        return has_succeeded and self._stop is None
+
+        async def run_relayed_tool() -> int:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._serve(relay.reader, relay.writer))
+                return int(not await _run_tool(client, transactions))
+
+        status = await self._run_watched(run_relayed_tool())
+        if self._stop is not None:
+            return f"{STOPPED}{self._stop.cause}"
+        return "it has failed" if status else ""
 
     async def _connect(self) -> Peer:
-        return self._database.connect()
+        return self._database.connect(self._network)
 
 
-async def run_tool(server: Peer, transactions: Transactions) -> bool:
-    """Send each transaction as a migration tool does.  Returns False at the first error."""
+async def _run_tool(server: Peer, transactions: Transactions) -> bool:
+    """Send each transaction that is still due, as a migration tool does.  Returns False at the first error."""
     startup = messages.build_startup(Message(b"", bytes(4)), {b"user": b"app", b"application_name": b"tool"})
-    statements = [text for transaction in transactions for text in ("BEGIN", *transaction, "COMMIT")]
-    with closing(server.writer):
-        for request in (startup, *map(messages.build_query, statements)):
-            server.send(request)
-            try:
-                while (kind := (await server.read()).kind) != messages.READY:
-                    if kind == messages.ERROR:
-                        return False
-            except EOFError:
-                return False
-    return True
+    with closing(server.writer), suppress(EOFError):
+        await _ask(server, startup)
+        for transaction in transactions[int(await _ask(server, messages.build_query(COUNT_COMMITS))) :]:
+            for statement in ("BEGIN", *transaction, "COMMIT"):
+                await _ask(server, messages.build_query(statement))
+        return True
+    return False
+
+
+async def _ask(server: Peer, request: Message) -> str:
+    """Return the response's value.  Raises EOFError, also for an error."""
+    server.send(request)
+    value = ""
+    while (message := await server.read()).kind != messages.READY:
+        if message.kind == messages.ERROR:
+            raise EOFError
+        if message.kind == messages.ROW:
+            value = message.read_only_value()
+    return value

@@ -14,10 +14,10 @@ from flightmode.parts.app.machines.state import DeployMachineState
 from flightmode.parts.app.workers.steps import PauseWorkers, ResumeWorkers
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.remote.port import RemoteCommandResult
-from simulator.migrations.database import now_s
+from simulator.migrations.database import Network, now_s
 from simulator.migrations.guard import GuardFiles
 
-RunMigration = Callable[[GuardFiles | None], Awaitable[bool]]
+RunMigration = Callable[[Network, GuardFiles], Awaitable[str]]
 
 
 @dataclass(slots=True)
@@ -43,6 +43,7 @@ class MigrationMachine:
         self.is_open = asyncio.Event()
         self.is_open.set()
         self.running_requests = 0
+        self.network = Network()
         self.is_cut = False
         self.is_gone = False
         self.has_lost_power = False
@@ -114,8 +115,8 @@ class MigrationMachine:
 
     async def _migrate(self, step: Migrate) -> RemoteCommandResult:
         files = self.files[step.guard]
-        if not await self._run_migration(files if step.guard else None):
-            return RemoteCommandResult(1, "it has failed", "")
+        if failure := await self._run_migration(self.network, files):
+            return RemoteCommandResult(1, failure, "")
         if step.is_paused or '{"kind": "incompatible"' in files.events:
             self.state = replace(self.state, incompatible=step.attempt)
         self.state = replace(self.state, migrated=step.attempt)

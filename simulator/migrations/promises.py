@@ -67,13 +67,15 @@ def _check_holds(world: MigrationWorld) -> Iterator[str]:
 
 
 def _check_machines(world: MigrationWorld) -> Iterator[str]:
-    yield from (f"the workers on {each.name} stay paused" for each in world.machines if each.state.is_paused)
-    releases = {machine.state.current for machine in world.machines if not machine.is_gone}
-    if len(releases) > 1:
+    present = [machine for machine in world.machines if not machine.is_gone]
+    yield from (f"the workers on {machine.name} stay paused" for machine in present if machine.state.is_paused)
+    if len({machine.state.current for machine in present}) > 1:
         yield "the machines have different releases"
 
 
 def _check_commit(world: MigrationWorld) -> Iterator[str]:
+    if len(set(world.database.applied)) < len(world.database.applied):
+        yield "a statement was committed twice"
     if world.faults:
         return
     if not world.was_commit_held:
@@ -87,7 +89,7 @@ def _check_commit(world: MigrationWorld) -> Iterator[str]:
 def _check_loss(world: MigrationWorld) -> Iterator[str]:
     """After an incompatible commit, the other machine starts the release as soon as any has finished the migration."""
     survivors = [machine for machine in world.machines if not machine.is_gone]
-    if len(survivors) == len(world.machines) or world.pauses:
+    if len(survivors) == len(world.machines) or world.incompatible_s == math.inf:
         return
     for machine in survivors:
         if machine.switched_s > machine.migrated_s + _SLACK_S:
@@ -98,7 +100,7 @@ def _check_loss(world: MigrationWorld) -> Iterator[str]:
 
 def _check_waits(world: MigrationWorld) -> Iterator[str]:
     """The guard limits the queue even without its deploy.  A hold's drain lasts only if requests are slow."""
-    if world.pauses or "failover" in world.faults:
+    if world.pauses or world.faults & {"failover", "pause"}:
         return
     has_lost_guard = any(machine.has_lost_power for machine in world.machines)
     if world.database.longest_queue_s >= 1.0 + has_lost_guard * _LOST_GUARD_S:

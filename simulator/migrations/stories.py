@@ -68,6 +68,16 @@ async def lose_machine_after_commit(world: MigrationWorld) -> None:
     machine.lose_power()
 
 
+async def pause_migrating_machine(world: MigrationWorld) -> None:
+    """The deploy gives it up.  Later it goes on with its migration, in the middle of any statement."""
+    await _wait_for_moment(world, "pause")
+    machine = world.machines[0]
+    world.troubled.add(machine.name)
+    machine.is_cut = machine.is_gone = True
+    machine.network.is_running.clear()
+    asyncio.get_running_loop().call_later(world.random.uniform(0, 50), machine.network.is_running.set)
+
+
 async def delay_steps(world: MigrationWorld) -> None:
     """Some messages come late, so others overtake them."""
     await _wait_for_moment(world, "late")
@@ -95,7 +105,14 @@ async def mix_faults(world: MigrationWorld) -> None:
     await asyncio.gather(*(fault(world) for fault in world.random.sample(faults, world.random.randint(1, 3))))
 
 
-STORIES: Final[tuple[Story, ...]] = (deploy_calmly, kill_conductor, fail_over, lose_machine_after_commit, mix_faults)
+STORIES: Final[tuple[Story, ...]] = (
+    deploy_calmly,
+    kill_conductor,
+    fail_over,
+    lose_machine_after_commit,
+    pause_migrating_machine,
+    mix_faults,
+)
 
 
 async def _wait_for_moment(world: MigrationWorld, fault: str) -> None:

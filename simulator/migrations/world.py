@@ -9,9 +9,10 @@ from typing import Final
 from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError
 from flightmode.model.app.deploy_record import DeployRecord
+from flightmode.parts.app.migration.events import GuardSettings
 from simulator.migrations.conductor import Conductor
-from simulator.migrations.database import MigrationDatabase, now_s
-from simulator.migrations.guard import GuardFiles, SimulatedGuard, run_tool
+from simulator.migrations.database import MigrationDatabase, Network, now_s
+from simulator.migrations.guard import GuardFiles, SimulatedGuard
 from simulator.migrations.machine import MigrationMachine
 
 _TOML: Final = """
@@ -106,12 +107,10 @@ class MigrationWorld:
         for task in load:
             task.cancel()
 
-    async def _run_migration(self, files: GuardFiles | None) -> bool:
+    async def _run_migration(self, network: Network, files: GuardFiles) -> str:
         await asyncio.sleep(self.random.uniform(0.1, 1))
-        due = self.transactions[self.database.commits :]
-        if files is None:
-            return await run_tool(self.database.connect(), due)
-        return await SimulatedGuard(self.database, files, self.config.app.lock_timeout_s).migrate(due)
+        settings = GuardSettings("", 0, self.config.app.lock_timeout_s, "", True, "", "", self.pauses)
+        return await SimulatedGuard(self.database, network, files, settings).migrate(self.transactions)
 
     def _note_incompatible_commit(self) -> None:
         if self.incompatible_s == math.inf:

@@ -83,15 +83,15 @@ class Shop:
         *statements: str,
         driver: str = "psycopg",
         budget_s: float = 60.0,
-        is_repeat: bool = False,
+        is_paused: bool = False,
         **variables: str,
     ) -> asyncio.Task[int]:
         """Start a migration.  The default budget is long, so that a busy machine stops none."""
-        files = [self.directory / "events", self.directory / "grant", self.directory / "lock"]
+        files = [self.directory / "events", self.directory / "grant"]
         for file in files:
             file.write_text("")
-        events, grant, lock = map(str, files)
-        settings = GuardSettings(HOST, self.port, budget_s, "-c lock_timeout=1", True, events, grant, lock, is_repeat)
+        events, grant = map(str, files)
+        settings = GuardSettings(HOST, self.port, budget_s, "-c lock_timeout=1", True, events, grant, is_paused)
         environment = os.environ | {"DATABASE_URL": self.url, "PGOPTIONS": "-c lock_timeout=1"} | variables
         self.migrations.append(
             asyncio.create_task(MigrationGuard(settings, environment).run([*DRIVERS[driver], *statements]))

@@ -1,16 +1,15 @@
 """A migration under its guard, with real drivers, a real proxy and a real server."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from bench.harness.postgres_servers import Server
-from flightmode.parts.app.migration import lease, lock_watch
+from flightmode.parts.app.migration import fence
 from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, find_stop
-from flightmode.parts.app.migration.session import MigrationSession
 from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop
 from tests.integration.proxy.in_process import in_process
 from tests.integration.server_dirs import room
@@ -267,78 +266,93 @@ async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> N
     assert "insists on TLS" in shop.read_events()[0].text
 
 
-@pytest.fixture
-async def clock(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Add `clock.ahead_s` to the server's time, as a pause of the guard would.  Only a commit checks the lease."""
-    await shop.ask("DROP SCHEMA IF EXISTS test CASCADE; CREATE SCHEMA test CREATE TABLE clock (ahead_s int)")
-    await shop.ask("INSERT INTO test.clock VALUES (0)")
-    monkeypatch.setattr(lock_watch, "_CLOCK", f"{lock_watch._CLOCK} + ahead_s FROM test.clock")
-    monkeypatch.setattr(lease, "_POLL_S", 3600.0)
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("clock")
-@pytest.mark.parametrize("is_repeat", [False, True])
-@pytest.mark.parametrize(("before", "after"), [((), (RAISE_PRICES,)), (("BEGIN", RAISE_PRICES), ("COMMIT",))])
-async def test_a_paused_migration_commits_nothing_more(
-    shop: Shop, before: tuple[str, ...], after: tuple[str, ...], is_repeat: bool, capfd: pytest.CaptureFixture[str]
-) -> None:
-    until_resumed = f"\\! cd {shop.directory}; touch paused; until [ -e go ]; do sleep 0.05; done"
-    first = "SELECT 1" if is_repeat else "ALTER TABLE hats DROP name"
-    migration = shop.migrate(first, *before, until_resumed, *after, driver="psql", is_repeat=is_repeat)
-    shop.grant()
-    await until((shop.directory / "paused").exists, "the migration is under way")
-    await shop.ask("UPDATE test.clock SET ahead_s = 30")
-    # A renewal from before the pause, which the guard has not noticed yet.
-    (shop.directory / "lock").touch()
-    (shop.directory / "go").touch()
-    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 5)
-    assert ABANDONED in capfd.readouterr().out
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("clock")
-@pytest.mark.parametrize("driver", ["prepared", "asyncpg"])
-async def test_a_grant_from_before_a_pause_is_void(shop: Shop, driver: str) -> None:
-    migration = shop.migrate("BEGIN", RAISE_PRICES, "ALTER TABLE hats DROP name", "COMMIT", driver=driver)
-    await shop.until_hold()
-    await shop.ask("UPDATE test.clock SET ahead_s = 30")
-    shop.grant()
-    assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 5)
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("clock")
-async def test_the_server_ends_a_transaction_that_is_paused_between_its_check_and_its_commit(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    check = MigrationSession._require_lease_for_commit
-    open_transactions = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'"
-    has_resumed = asyncio.Event()
-
-    async def pause_after_check(session: MigrationSession, statement: str) -> None:
-        await check(session, statement)
-        if statement == "COMMIT":
-            await until(lambda: shop.ask(open_transactions), "the server has ended the session", equals=0)
-            has_resumed.set()
-
-    monkeypatch.setattr(MigrationSession, "_require_lease_for_commit", pause_after_check)
-    # The lease then ends in two seconds for the server, and later for the guard.
-    await shop.ask("UPDATE test.clock SET ahead_s = -23")
-    migration = shop.migrate("BEGIN", RAISE_PRICES, "COMMIT", driver="psql", is_repeat=True)
-    assert await migration != 0
-    assert has_resumed.is_set()
-    assert await shop.ask("SELECT min(price) FROM hats") == 5
-
-
 async def test_the_server_ends_the_statement_of_a_lost_machine(shop: Shop) -> None:
     note = "CREATE TABLE noted AS SELECT current_setting('client_connection_check_interval') AS setting"
     assert await shop.migrate(note) == 0
     assert await shop.ask("SELECT setting FROM noted") == "1s"
 
 
+async def end_watch(shop: Shop) -> None:
+    """End the guard's own connection, as the server does after a silence."""
+    holders = "FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock' AND objid = 0"
+    assert await shop.ask(f"SELECT pg_terminate_backend(pid, 9000) {holders}")
+
+
+async def pause_migration(shop: Shop, before: Sequence[str], after: Sequence[str]) -> asyncio.Task[int]:
+    """Return when the tool has sent `before`.  It sends `after` once the file `go` exists."""
+    until_resumed = f"\\! cd {shop.directory}; touch paused; until [ -e go ]; do sleep 0.05; done"
+    migration = shop.migrate(*before, until_resumed, *after, driver="psql")
+    await until((shop.directory / "paused").exists, "the migration is under way")
+    return migration
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (["SELECT 1"], [RAISE_PRICES]),
+        (["BEGIN", "SELECT 1"], [RAISE_PRICES, "COMMIT"]),
+        (["BEGIN", RAISE_PRICES], ["COMMIT"]),
+        (["SELECT pg_advisory_unlock_all()"], [RAISE_PRICES]),
+        (["DISCARD ALL", "SELECT 1"], [RAISE_PRICES]),
+        (["SELECT 1"], ["\\connect", RAISE_PRICES]),
+    ],
+    ids=["autocommit", "transaction", "commit", "unlocked", "discarded", "new session"],
+)
+async def test_a_paused_migration_commits_nothing_after_its_repeat(
+    shop: Shop, before: list[str], after: list[str], capfd: pytest.CaptureFixture[str]
+) -> None:
+    paused = await pause_migration(shop, before, after)
+    await end_watch(shop)
+    assert await shop.migrate(RAISE_PRICES, driver="psql") == 0
+    (shop.directory / "go").touch()
+    assert (await paused, await shop.ask("SELECT min(price) FROM hats")) == (1, 500)
+    assert ABANDONED in capfd.readouterr().out
+
+
+async def test_a_repeat_waits_for_a_migration_that_still_runs(shop: Shop) -> None:
+    first = await pause_migration(shop, ["SELECT 1"], [RAISE_PRICES])
+    repeat = shop.migrate(f"{RAISE_PRICES} WHERE price < 100", "UPDATE hats SET price = price + 1", driver="psql")
+    await until(shop.list_kinds, "the repeat says that it waits", equals="news")
+    (shop.directory / "go").touch()
+    assert (await first, await repeat, await shop.ask("SELECT min(price) FROM hats")) == (0, 0, 501)
+
+
 @pytest.mark.slow
-async def test_the_lease_outlives_the_connection_that_reads_the_clock(shop: Shop) -> None:
-    watches = "FROM pg_stat_activity WHERE application_name = 'flightmode migration guard'"
-    migration = shop.migrate(f"SELECT pg_terminate_backend(pid, 9000) {watches}", RAISE_PRICES, is_repeat=True)
+async def test_the_server_takes_the_lock_from_a_silent_guard(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fence, "LIMIT_SILENCE", fence.LIMIT_SILENCE.replace(f"{fence.SILENCE_S}s", "3s"))
+    silent = fence.MigrationFence()
+    await silent.maintain(await shop.connect())
+    assert silent.is_open
+    assert (await shop.migrate(RAISE_PRICES, driver="psql"), shop.list_kinds()) == (0, "news")
+
+
+async def test_a_guard_that_loses_its_connection_before_the_first_statement_goes_on(shop: Shop) -> None:
+    migration = await pause_migration(shop, [], [RAISE_PRICES])
+    tokens = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock'"
+    await until(lambda: shop.ask(tokens), "the guard has its locks", equals=2)
+    await end_watch(shop)
+    await until(lambda: shop.ask(tokens), "it has them again", equals=2)
+    (shop.directory / "go").touch()
     assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)
+
+
+@pytest.mark.parametrize(("last", "kinds"), [("COMMIT", "hold incompatible"), ("SELECT slow()", "hold release")])
+async def test_a_commit_without_a_response_counts_as_committed(shop: Shop, last: str, kinds: str) -> None:
+    await shop.ask(
+        "CREATE FUNCTION slow() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(600)';"
+        "CREATE FUNCTION late() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM slow(); END';"
+        "CREATE CONSTRAINT TRIGGER late AFTER INSERT ON coats INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION late()"
+    )
+    migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", RECORD, last, driver="psql", is_paused=True)
+    shop.grant()
+    await shop.until_migration("wait_event = 'PgSleep'")
+    await shop.ask("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+    assert await migration != 0
+    assert shop.list_kinds() == kinds
+
+
+async def test_in_a_pause_no_budget_applies(shop: Shop) -> None:
+    change = ("BEGIN", "ALTER TABLE hats DROP name", "SELECT pg_sleep(0.3)", "COMMIT")
+    migration = shop.migrate(*change, driver="psql", budget_s=0.01, is_paused=True)
+    shop.grant()
+    assert (await migration, shop.list_kinds()) == (0, "hold incompatible")

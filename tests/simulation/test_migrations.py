@@ -11,6 +11,7 @@ from flightmode.parts.app.deploy.rules.next_step import DeployStep, _next_switch
 from flightmode.parts.app.migration.events import MigrationEvent
 from flightmode.parts.app.migration.rules import locks
 from flightmode.parts.app.migration.rules.locks import TransactionState, Verdict, judge_transaction
+from flightmode.parts.app.migration.session import MigrationSession
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.parts.entry.haproxy.request_hold import choose_kind
 from simulator.migrations.stories import (
@@ -21,6 +22,7 @@ from simulator.migrations.stories import (
     kill_conductor,
     lose_machine,
     lose_machine_after_commit,
+    pause_migrating_machine,
     play_story,
 )
 
@@ -66,6 +68,7 @@ def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
         (DeployHold, "_stop_tasks", do_nothing, deploy_calmly, "committed outside a hold"),
         (request_hold, "choose_kind", end_when_overdue, deploy_calmly, "a request on the new schema"),
         (GuardedMigration, "_record_hold", do_nothing, lose_machine_after_commit, "has delayed the switch"),
+        (MigrationSession, "_enter_fence", do_nothing, pause_migrating_machine, "committed twice"),
         (locks, "GIVE_WAY_S", 1.5, deploy_calmly, "behind a waiting migration"),
         (locks, "judge_transaction", ignore_the_budget, deploy_calmly, "beyond the budget"),
     ],

@@ -45,7 +45,7 @@ def _now_s() -> float:
 
 
 def is_abandoned(problem: Problem | None) -> bool:
-    """Whether the guard has stopped the migration only because its deploy was silent."""
+    """Whether the migration has failed because its machine was silent, or the database has failed over."""
     return problem is not None and f"{STOPPED}{ABANDONED}" in problem.text
 
 
@@ -187,7 +187,7 @@ class GuardedMigration:
     async def run(self, release: str) -> Problem | None:
         """Return the migration's problem.  After an incompatible change, the hold is left to the caller."""
         machines = self._machines
-        step = Migrate(release, machines.record.attempt, self._guard, is_repeat=self._is_repeated)
+        step = Migrate(release, machines.record.attempt, self._guard, is_paused=self._hold.is_pause)
         migration = asyncio.create_task(machines.run_step(self._name, step))
         try:
             while (text := await self._read_events(migration)) is not None:
@@ -212,10 +212,12 @@ class GuardedMigration:
         return problem
 
     async def _release_hold(self, *, resumes_workers: bool = False) -> None:
-        """End the hold, unless a committed change may need it."""
-        if not self.incompatible and not self._is_repeated:
+        """End the hold, unless a committed change may need it.  A pause lasts until the switch."""
+        if self.incompatible or self._is_repeated:
+            return
+        if not self._hold.is_pause:
             await self._hold.end(resumes_workers=resumes_workers)
-            await self._record_hold(is_held=False)
+        await self._record_hold(is_held=False)
 
     async def _record_hold(self, *, is_held: bool) -> None:
         record = self._machines.record
@@ -245,18 +247,19 @@ class GuardedMigration:
         machines = self._machines
         match event.kind:
             case EventKind.HOLD:
-                machines.report(f"the migration {event.text}, so the running release must wait")
+                if not self._hold.is_pause:
+                    machines.report(f"the migration {event.text}, so the running release must wait")
                 await machines.run_step(self._name, GrantHold(self._guard, await self._hold_for(event)))
             case EventKind.RELEASE:
                 await self._release_hold(resumes_workers=True)
             case EventKind.INCOMPATIBLE:
                 self.incompatible = event.text
-                if not can_hold(machines.config):
+                if not (self._hold.is_pause or can_hold(machines.config)):
                     text = f"The migration {event.text}, so the old release may fail until all machines have switched."
                     machines.report(Caution(f"{text} Requests can wait only with `entry.overload_protection`."))
             case EventKind.NEWS:
                 machines.report(event.text)
-            case EventKind.CAUTION:
+            case EventKind.CAUTION if not self._hold.is_pause:
                 machines.report(Caution(f"{self._name}: {event.text}."))
 
     async def _hold_for(self, event: MigrationEvent) -> int:

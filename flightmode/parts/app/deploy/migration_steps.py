@@ -37,16 +37,12 @@ class Migrate(LockedStep):
     release: Release
     attempt: Annotated[str, Field(pattern=rf"^{RELEASE_NAME}\.[0-9]+$")]
     guard: RunId = ""
-    """Empty if the migration needs no guard: in a pause, or if there are no customers."""
+    """Empty if the migration needs no guard, because there are no customers."""
     is_paused: bool = False
     """Whether the user has declared a pause.  Then no lock has a time limit, and all machines switch at once."""
-    is_repeat: bool = False
-    """Whether an interrupted run had a hold."""
 
     def render_change(self, config: Config) -> str:
-        return run_migration(
-            config, self.release, self.attempt, self.guard, is_paused=self.is_paused, is_repeat=self.is_repeat
-        )
+        return run_migration(config, self.release, self.attempt, self.guard, is_paused=self.is_paused)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +101,7 @@ def can_hold(config: Config) -> bool:
     return site is not None and site.has_scheduler
 
 
-def run_migration(
-    config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False, is_repeat: bool = False
-) -> str:
+def run_migration(config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False) -> str:
     """Run `app.migrate`, and leave the markers that say so."""
     at = config.app.instance
     migrate = config.app.migrate
@@ -116,9 +110,9 @@ exec {wrap_command(migrate)}""")
     properties = ["TimeoutStartSec=infinity"]
     before = []
     print_events = []
-    has_changed = "true" if is_paused else "false"
+    has_changed = "false"
     if guard:
-        settings = _build_guard_settings(config, guard, is_repeat=is_repeat)
+        settings = _build_guard_settings(config, guard, is_paused=is_paused)
         start = ["-I", "-m", "flightmode.daemon.migration_guard", json.dumps(asdict(settings))]
         command = sh(t"exec {RELEASE_PYTHON:raw} {start} /bin/sh -c {command}")
         properties.append(f"ReadWritePaths={settings.events_file}")
@@ -132,27 +126,26 @@ exec {wrap_command(migrate)}""")
         # This comes last, because it fails if the deploy's connection has closed.
         print_events = [sh(t"head -c 65536 {settings.events_file}")]
     script = f"{render_migration_limits(config, limits_locks=not is_paused)}\n{command}"
-    # A pause says nothing about what a failed migration has committed.
     mark_as_unfinished = f"if {has_changed}; then\n{write_atomically(at, at.incompatible_marker, UNFINISHED)}\nfi"
     run = run_in_sandbox(config, at.migrate_unit, release, script, properties, mark_as_unfinished if guard else ":")
-    is_incompatible = sh(t"{has_changed:raw} || grep -qsx {UNFINISHED} {at.incompatible_marker}")
+    is_unfinished = sh(t"grep -qsx {UNFINISHED} {at.incompatible_marker}")
+    is_incompatible = "true" if is_paused else f"{has_changed} || {is_unfinished}"
     mark_as_incompatible = f"if {is_incompatible}; then\n{write_atomically(at, at.incompatible_marker, attempt)}\nfi"
     mark_as_migrated = write_atomically(at, at.migrated_marker, attempt)
     return "\n".join((*before, run, mark_as_incompatible, mark_as_migrated, *print_events))
 
 
-def _build_guard_settings(config: Config, guard: str, *, is_repeat: bool) -> GuardSettings:
+def _build_guard_settings(config: Config, guard: str, *, is_paused: bool) -> GuardSettings:
     at = config.app.instance
     return GuardSettings(
         proxy_host=proxy_host(config),
         proxy_port=config.proxy.port,
         budget_s=config.app.lock_timeout_s,
         fallback_option=render_lock_timeout(config),
-        can_hold=can_hold(config),
+        can_hold=is_paused or can_hold(config),
         events_file=_name_file(at, guard, "events"),
         grant_file=_name_file(at, guard, "grant"),
-        lock_file=at.lock_owner_file,
-        is_repeat=is_repeat,
+        is_paused=is_paused,
     )
 
 

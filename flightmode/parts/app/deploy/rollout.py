@@ -322,10 +322,9 @@ class DeployRollout:
         machines.report(f"{name}: migrating: {machines.config.app.migrate}")
         self.has_migrated = True
         has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
-        if has_customers and not is_paused:
+        if has_customers:
             problem = await self._migrate_with_guard(name, release)
-            # A link outlasts a longer silence than the guard does.
-            if is_abandoned(problem):
+            if is_abandoned(problem) and machines.record.may_be_incompatible:
                 machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
                 problem = await self._migrate_with_guard(name, release)
         else:

@@ -24,7 +24,7 @@ After a crash
   for its hold, and a hold that has begun ends by itself (`parts/entry/haproxy/request_hold.py`).  A marker on the
   migrating machine tells the next run that the schema is incompatible.  That machine may be lost, so the deploy also
   notes each grant in its record.  The next run then repeats the migration elsewhere, and all machines switch at once.
-  So from its request for a hold, a guard lets a commit pass only within a *lease*, which ends before that repeat.
+  The first machine may only be paused or cut off, so a *fence* lets one run at a time write.
 
 Reading order
   rules/locks.py       when a migration gives way or is stopped
@@ -32,7 +32,7 @@ Reading order
   guard.py             runs the command, and applies the rules.  `daemon/migration_guard.py` is its process
   session.py           relays one connection, and replays its transaction, which rules/transcript.py has recorded
   hold.py, events.py   the guard's side of a hold, and what it tells the deploy
-  lease.py             how long the migration may commit without a sign of its deploy
+  fence.py             the advisory locks that keep two runs apart
   read_events.py       the program with which the deploy reads those events
   lock_watch.py        asks PostgreSQL for the waits
   rules/redirection.py points the variables to the guard

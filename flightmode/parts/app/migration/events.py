@@ -7,8 +7,9 @@ from typing import Final
 
 STOPPED: Final = "flightmode has stopped the migration: "
 """Begins the guard's last lines of output.  The rest of that line is the cause, and further lines are the remedy."""
-ABANDONED: Final = "its deploy no longer answers"
+ABANDONED: Final = "its guard has lost the connection to the database, as in a failover"
 """The cause of a stop for which the migration is not to blame."""
+DEPLOY_AGAIN: Final = "Check `flightmode status`, and deploy again."
 REFUSAL: Final = -1
 """The content of the grant file if requests can't be held."""
 
@@ -26,10 +27,8 @@ class GuardSettings:
     can_hold: bool
     events_file: str
     grant_file: str
-    lock_file: str = ""
-    """The deploy's lock, whose time changes while the deploy reaches this machine."""
-    is_repeat: bool = False
-    """Whether an interrupted run had a hold.  Then this run needs a lease from its start."""
+    is_paused: bool = False
+    """Whether the user has declared a pause.  Then no customer can wait for a lock."""
 
 
 class MigrationStopped(Exception):

@@ -6,14 +6,20 @@ import os
 import re
 import secrets
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.parts.app.migration.events import STOPPED, EventKind, GuardSettings, MigrationStopped
+from flightmode.parts.app.migration.events import (
+    ABANDONED,
+    DEPLOY_AGAIN,
+    STOPPED,
+    EventKind,
+    GuardSettings,
+    MigrationStopped,
+)
 from flightmode.parts.app.migration.hold import GuardHold
-from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
 from flightmode.parts.app.migration.rules import locks, messages
 from flightmode.parts.app.migration.rules.locks import LockWait, Obstacle, TransactionState, Verdict
@@ -49,8 +55,7 @@ class MigrationGuard:
         self._variables = variables
         self._name = f"migration {secrets.token_hex(4)}-"
         self._numbers = itertools.count(1)
-        self._lease = GuardLease(settings, self._read_server_clock)
-        self._hold = GuardHold(settings, self._lease)
+        self._hold = GuardHold(settings)
         self._watch = LockWatch(settings.proxy_host, settings.proxy_port, variables["DATABASE_URL"])
         self._sessions = dict[str, _Watched]()
         self._baselines = dict[bytes, Catalog]()
@@ -69,15 +74,10 @@ class MigrationGuard:
         port = server.sockets[0].getsockname()[1]
         redirected = redirect_variables(self._variables, settings.proxy_host, settings.proxy_port, port)
         with closing(server):
-            async with asyncio.TaskGroup() as group:
-                watching = group.create_task(self._watch.keep_watching(self._has_active_session))
-                judging = group.create_task(self._keep_judging())
-                status = await self._run_until_abandoned(command, redirected)
-                watching.cancel()
-                judging.cancel()
+            status = await self._run_watched(_run_command(command, redirected))
         if stop := self._stop:
-            lines = (f"\n{STOPPED}{stop.cause}", _ROLLED_BACK, stop.remedy, _PAUSE)
-            os.write(1, "\n".join((*lines, "")).encode())
+            advice = [stop.remedy] if stop.cause == ABANDONED else [_ROLLED_BACK, stop.remedy, _PAUSE]
+            os.write(1, "\n".join((f"\n{STOPPED}{stop.cause}", *advice, "")).encode())
             return 1
         if self._has_had_login:
             return status
@@ -89,17 +89,16 @@ class MigrationGuard:
             self._hold.tell(EventKind.CAUTION, f"{text}, {_UNGUARDED}")
         return status
 
-    async def _run_until_abandoned(self, command: Sequence[str], variables: Mapping[str, str]) -> int:
+    async def _run_watched(self, command: Awaitable[int]) -> int:
         async with asyncio.TaskGroup() as group:
-            running = group.create_task(_run_command(command, variables))
-            abandoned = group.create_task(self._lease.wait_until_expired())
-            await asyncio.wait([running, abandoned], return_when=asyncio.FIRST_COMPLETED)
-            running.cancel()
-            abandoned.cancel()
-        if not running.cancelled():
-            return running.result()
-        self._stop = abandoned.result()
-        return 1
+            watching = group.create_task(self._watch.keep_watching(self._has_active_session))
+            judging = group.create_task(self._keep_judging())
+            status = await command
+            if status != 0 and await self._watch.fence.is_lost():
+                self._stop = MigrationStopped(ABANDONED, DEPLOY_AGAIN)
+            watching.cancel()
+            judging.cancel()
+        return status
 
     # Connections
 
@@ -136,9 +135,8 @@ class MigrationGuard:
             parameters[b"options"] = options
         database = parameters.get(b"database") or parameters.get(b"user", b"")
         server = await self._connect()
-        session = MigrationSession(
-            name, client, server, SessionContext(self._hold, self._lease, self._send_cancel, self._wait_for_retry)
-        )
+        context = SessionContext(self._hold, self._wait_for_fence, self._send_cancel, self._wait_for_retry)
+        session = MigrationSession(name, client, server, context)
         self._sessions[name] = _Watched(session)
         try:
             ready = await session.log_in(messages.build_startup(startup, parameters))
@@ -156,15 +154,19 @@ class MigrationGuard:
                 await self._watch.is_connected.wait()
         except TimeoutError:
             cause = f"its guard can't reach the database: {self._watch.problem}"
-            raise MigrationStopped(cause, "Check `flightmode status`, and deploy again.") from None
+            raise MigrationStopped(cause, DEPLOY_AGAIN) from None
 
-    async def _read_server_clock(self) -> float:
-        """Raises MigrationStopped if the database stays away."""
-        # A cancelled query would send a cancel request, which might hit the watch's next query.
-        while (now_s := await asyncio.shield(self._watch.read_clock_s())) is None:
-            await asyncio.sleep(POLL_S)
+    async def _wait_for_fence(self) -> str:
+        """Wait until no other run can write, and return the query that admits a session.  Raises MigrationStopped."""
+        fence = self._watch.fence
+        has_told = False
+        while not fence.is_open:
             await self._wait_for_watch()
-        return now_s
+            if fence.is_waiting and not has_told:
+                has_told = True
+                self._hold.tell(EventKind.NEWS, "waiting for the migration of an earlier deploy, which still runs")
+            await asyncio.sleep(POLL_S)
+        return fence.admit_session()
 
     async def _connect(self) -> Peer:
         return Peer(*await asyncio.open_connection(self._settings.proxy_host, self._settings.proxy_port))
@@ -182,7 +184,7 @@ class MigrationGuard:
         return any(watched.session.is_active for watched in self._sessions.values())
 
     async def _keep_judging(self) -> None:
-        while True:
+        while not self._settings.is_paused:
             await asyncio.sleep(POLL_S / 2)
             for watched in self._sessions.values():
                 self._apply_lock_rules(watched, time.monotonic())

@@ -6,8 +6,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from flightmode.parts.app.migration.events import REFUSAL, EventKind, GuardSettings, MigrationEvent, MigrationStopped
-from flightmode.parts.app.migration.lease import GuardLease
+from flightmode.parts.app.migration.events import (
+    DEPLOY_AGAIN,
+    REFUSAL,
+    EventKind,
+    GuardSettings,
+    MigrationEvent,
+    MigrationStopped,
+)
 
 _POLL_S: Final = 0.01
 _GRANT_WITHIN_S: Final = 90.0
@@ -18,9 +24,8 @@ _NAMED_CHANGES: Final = 3
 class GuardHold:
     """The hold that all sessions of a migration share."""
 
-    def __init__(self, settings: GuardSettings, lease: GuardLease) -> None:
+    def __init__(self, settings: GuardSettings) -> None:
         self._settings = settings
-        self._lease = lease
         self._needed_by = set[str]()
         self._number = 0
         self._asked_s: float | None = None
@@ -43,9 +48,6 @@ class GuardHold:
         if self.is_incompatible or not self._settings.can_hold:
             return
         self._needed_by.add(session)
-        # The lease begins before the request, because the machine may be paused before it has read the grant.
-        self._lease.is_needed = True
-        await self._lease.require()
         if self._asked_s is None:
             self._asked_s = time.monotonic()
             self._number += 1
@@ -57,7 +59,7 @@ class GuardHold:
                 self.granted_s = time.monotonic()
             elif answer == str(REFUSAL) or time.monotonic() - asked_s > _GRANT_WITHIN_S:
                 cause = f"it {_summarize(changes)}, and requests could not be held for that"
-                raise MigrationStopped(cause, "Check `flightmode status`, and deploy again.")
+                raise MigrationStopped(cause, DEPLOY_AGAIN)
             else:
                 await asyncio.sleep(_POLL_S)
 

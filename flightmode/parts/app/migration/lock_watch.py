@@ -1,13 +1,14 @@
-"""Asks PostgreSQL which sessions wait for which, and what time it is."""
+"""Asks PostgreSQL which sessions wait for which.  The same connection holds the locks of the fence."""
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from flightmode.parts.app.migration.fence import MigrationFence
 from flightmode.parts.app.migration.rules.locks import LockWait
 from flightmode.postgres.sql.login import connect
 
@@ -24,7 +25,6 @@ LEFT JOIN pg_catalog.pg_stat_activity waiter ON waiter.pid = wanted.pid
 LEFT JOIN pg_catalog.pg_stat_activity blocker ON blocker.pid = blocking.pid
 WHERE NOT wanted.granted"""
 _TRANSACTIONS: Final = "SELECT DISTINCT virtualtransaction FROM pg_catalog.pg_locks"
-_CLOCK: Final = "SELECT extract(epoch FROM pg_catalog.clock_timestamp())::float8"
 _PIN: Final = "SELECT pg_catalog.pg_advisory_lock_shared(pg_catalog.hashtext('flightmode migration guard'))"
 """Pins a server connection in the proxy.  Customers who queue behind a lock could otherwise take the whole pool."""
 
@@ -44,7 +44,7 @@ class LockWatch:
             sslmode="disable",
             **{name: unquote(value or "") for name, value in login.items()},
         )
-        self._connection: psycopg.AsyncConnection[Any] | None = None
+        self.fence = MigrationFence()
         self.is_connected = asyncio.Event()
         self.problem = "it does not answer"
         self.waits: list[LockWait] = []
@@ -52,7 +52,7 @@ class LockWatch:
         """Virtual transaction IDs.  Each is removed when its transaction has ended."""
 
     async def keep_watching(self, is_needed: Callable[[], bool]) -> None:
-        """Run until cancelled.  The server is asked only while `is_needed`."""
+        """Run until cancelled.  The waits are read only while `is_needed`."""
         while True:
             try:
                 await self._watch(is_needed)
@@ -62,22 +62,12 @@ class LockWatch:
             self.waits = []
             await asyncio.sleep(_RECONNECT_S)
 
-    async def read_clock_s(self) -> float | None:
-        """Return the server's time, or None if the connection is lost."""
-        if (connection := self._connection) is None:
-            return None
-        try:
-            [(now_s,)] = await (await connection.execute(_CLOCK)).fetchall()
-        except psycopg.Error:
-            return None
-        return float(now_s)
-
     async def _watch(self, is_needed: Callable[[], bool]) -> None:
         async with await connect(self._address) as connection:
             await connection.execute(_PIN)
-            self._connection = connection
             self.is_connected.set()
             while not connection.closed:
+                await self.fence.maintain(connection)
                 rows = await (await connection.execute(_WAITS)).fetchall() if is_needed() else []
                 self.waits = [LockWait(*row) for row in rows]
                 if self.awaited:

@@ -5,14 +5,14 @@ messages until the catalog is checked.  So the guard can send statements of its 
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.parts.app.migration.events import MigrationStopped
+from flightmode.parts.app.migration.events import ABANDONED, DEPLOY_AGAIN, MigrationStopped
 from flightmode.parts.app.migration.hold import GuardHold
-from flightmode.parts.app.migration.lease import GuardLease
 from flightmode.parts.app.migration.rules import messages, schema
 from flightmode.parts.app.migration.rules.locks import Verdict, advise_on_statement
 from flightmode.parts.app.migration.rules.messages import Message
@@ -21,9 +21,8 @@ from flightmode.parts.app.migration.rules.transcript import Request, Transcript,
 _KEPT_BACK_MESSAGES: Final = 1000
 _QUOTED_CHARACTERS: Final = 300
 _SPLIT: Final = "Change the rows in one deploy, and the schema in another."
-_IDLE_UNTIL: Final = """SELECT pg_catalog.set_config('idle_in_transaction_session_timeout',
-    greatest(1, 1000 * ({} - extract(epoch FROM pg_catalog.clock_timestamp())))::int::text, true)"""
-"""Has the server end the session at this time, unless it has got the transaction's next statement."""
+_UNLOCKS_ALL: Final = re.compile(r"pg_advisory_unlock_all|\bDISCARD\s+ALL\b", re.IGNORECASE)
+"""Connection pools send these, and so release the session lock of `fence.py`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +46,7 @@ class SessionContext:
     """What a session needs of the guard."""
 
     hold: GuardHold
-    lease: GuardLease
+    wait_for_fence: Callable[[], Awaitable[str]]
     send_cancel: Callable[[Message], Awaitable[None]]
     wait_for_retry: Callable[[MigrationSession], Awaitable[None]]
 
@@ -82,6 +81,7 @@ class MigrationSession:
         self._tags: list[str] = []
         self._is_running = False
         self._is_extended = False
+        self._is_fenced = False
         self._verdict = Verdict.CONTINUE
         self._cancel: asyncio.Task[None] | None = None
         self._may_forward = asyncio.Event()
@@ -130,6 +130,9 @@ class MigrationSession:
         finally:
             for task in tasks:
                 task.cancel()
+            # Without the response, nobody knows whether the server has committed.
+            if self._changes and self._is_running and self._request is not None and self._request.may_commit:
+                self._context.hold.note_commit(self._changes)
 
     # From the client
 
@@ -139,9 +142,11 @@ class MigrationSession:
             await self._wait_for_turn()
             if message.kind == messages.TERMINATE:
                 return self._server.send(message)
+            if not self._is_fenced and self._request is None and self._status != messages.FAILED:
+                await self._enter_fence()
             if statement := self.transcript.find_statement(message):
                 await self._hold_before_commit(statement)
-                await self._require_lease_for_commit(statement)
+                self._is_fenced &= not _UNLOCKS_ALL.search(statement)
                 self.statement = statement
             self._forward(message)
             await self._server.writer.drain()
@@ -149,6 +154,16 @@ class MigrationSession:
     async def _wait_for_turn(self) -> None:
         while not self._may_forward.is_set():
             await self._may_forward.wait()
+
+    async def _enter_fence(self) -> None:
+        """Raise MigrationStopped if another run of the migration may have begun since this one."""
+        entry = await self._context.wait_for_fence()
+        if await self._run_own(messages.build_query(entry)) != "t":
+            raise MigrationStopped(ABANDONED, DEPLOY_AGAIN)
+        self._is_fenced = True
+        if self._verdict is Verdict.CONTINUE:
+            self._may_forward.set()
+        await self._wait_for_turn()
 
     async def _hold_before_commit(self, statement: str) -> None:
         """Wait for a hold if this statement is about to commit an incompatible change.
@@ -168,21 +183,6 @@ class MigrationSession:
                 self._may_forward.set()
         if self._changes:
             await hold.acquire(self.name, self._changes)
-        await self._wait_for_turn()
-
-    async def _require_lease_for_commit(self, statement: str) -> None:
-        """Raise MigrationStopped if this statement may commit, and another machine may have repeated the migration."""
-        lease = self._context.lease
-        is_in_block = self._status != messages.IDLE
-        if not lease.is_needed or (is_in_block and not ends_transaction(statement)):
-            return
-        is_commit = statement.lstrip().upper().startswith(("COMMIT", "END"))
-        if is_commit and is_in_block and self._status != messages.FAILED and self._request is None and lease.expires_s:
-            # The machine may be paused between the check and the COMMIT.
-            await self._run_own(messages.build_query(_IDLE_UNTIL.format(lease.expires_s)))
-            if self._verdict is Verdict.CONTINUE:
-                self._may_forward.set()
-        await lease.require()
         await self._wait_for_turn()
 
     def _forward(self, message: Message) -> None:
@@ -299,7 +299,7 @@ class MigrationSession:
                 value = message.read_only_value()
             elif message.kind == messages.ERROR:
                 cause = f"its guard's query has failed: {message.read_error_field(b'M')}"
-                raise MigrationStopped(cause, "Check `flightmode status`, and deploy again.")
+                raise MigrationStopped(cause, DEPLOY_AGAIN)
         return value
 
     # The schema
@@ -386,8 +386,6 @@ class MigrationSession:
 
     async def _repeat_request(self, request: Request) -> None:
         """Send the request again, and compare the part of its response that the client has received."""
-        if request.may_commit:
-            await self._context.lease.require()
         self._tags = []
         self._is_running = True
         self._server.send(*request.messages)

@@ -224,7 +224,7 @@ class Conductor:
         """Raise DeployUnfinished if a machine was lost before the others began to switch.
 
         That machine may still be migrating.  But after an incompatible migration, only the new release can serve.
-        So one that may have committed is repeated on another machine.  The lost one's guard stops by itself.
+        So one that may have committed is repeated on another machine.  `migration/fence.py` keeps them apart.
         """
         lost = [name for name in machines.left_out if name not in self._request.without]
         record = machines.record

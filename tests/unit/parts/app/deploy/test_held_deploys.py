@@ -49,7 +49,9 @@ async def test_the_next_compatible_migration_needs_no_hold(site: Site) -> None:
     assert site.story == f"{BUILT}, migrate, drain ams, c ams, undrain ams, drain fra, c fra, undrain fra"
 
 
-async def test_a_pause_lasts_from_before_the_migration_until_the_switch(shop: Site) -> None:
+@pytest.mark.parametrize("change", [CHANGE, ""])
+async def test_a_pause_lasts_from_before_the_migration_until_the_switch(shop: Site, change: str) -> None:
+    shop.incompatible_change = change
     await deploy_with_pause(shop)
     assert shop.story == f"{STOPPED_TASKS}, pause ams, pause fra, migrate, b ams, open ams, b fra, open fra"
     assert (shop.gaps, shop.cautions) == (0, "")
@@ -200,9 +202,18 @@ async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repea
 ) -> None:
     migrations = abandon_migrations(shop, monkeypatch, 1, tells_commit=tells_commit)
     await shop.deploy("b")
-    assert ['"is_repeat": true' in command for command in migrations] == [False, True]
+    assert len(migrations) == 2
     assert shop.story == f"{STOPPED_TASKS}, hold ams, hold fra, migrate, b ams, open ams, b fra, open fra"
     assert is_at_rest(shop)
+
+
+async def test_an_interrupted_migration_without_a_hold_is_not_repeated(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    migrations = abandon_migrations(site, monkeypatch, 1, tells_commit=False)
+    with pytest.raises(errors.MigrationFailed, match=ABANDONED):
+        await site.deploy("b")
+    assert (len(migrations), site.releases) == (1, ["a", "a"])
 
 
 async def test_a_migration_is_repeated_only_once_and_its_failure_switches_no_machine(

@@ -104,17 +104,20 @@ def test_a_migration_prints_its_events_and_marks_an_incompatible_schema(
     assert read_markers(machine) == dict.fromkeys(markers, "b.7\n")
 
 
-@pytest.mark.parametrize("guard", [GUARD, ""], ids=["guarded", "paused"])
-def test_a_failed_migration_is_not_marked_as_done(machine: Scratch, guard: str) -> None:
-    machine.environment["EVENTS"] = f"{INCOMPATIBLE.encode()}\n"
-    assert migrate(machine, build_config("echo broken; exit 3"), guard, is_paused=not guard) == (1, "broken\n")
-    assert read_markers(machine) == ({"incompatible": "unfinished\n"} if guard else {})
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("events", [f"{INCOMPATIBLE.encode()}\n", ""], ids=["after a commit", "before"])
+def test_a_failed_migration_is_not_marked_as_done(machine: Scratch, events: str, is_paused: bool) -> None:
+    machine.environment["EVENTS"] = events
+    assert migrate(machine, build_config("echo broken; exit 3"), is_paused=is_paused) == (1, "broken\n")
+    assert read_markers(machine) == ({"incompatible": "unfinished\n"} if events else {})
 
 
-def test_a_paused_migration_has_no_guard_and_no_lock_timeout_and_counts_as_incompatible(machine: Scratch) -> None:
-    assert migrate(machine, build_config("echo options: ${PGOPTIONS-}"), "", is_paused=True) == (0, "")
+def test_a_paused_migration_has_no_lock_timeout_and_counts_as_incompatible(machine: Scratch) -> None:
+    config = build_config("echo options: ${PGOPTIONS-}", WITHOUT_ENTRY)
+    assert migrate(machine, config, is_paused=True) == (0, "")
     assert (machine.root / "output.log").read_text() == "options:\n"
-    assert not (machine.home / "settings").exists()
+    settings = GuardSettings(**json.loads((machine.home / "settings").read_text()))
+    assert (settings.is_paused, settings.can_hold) == (True, True)
     assert read_markers(machine) == {"migrated": "b.7\n", "incompatible": "b.7\n"}
 
 
