@@ -21,9 +21,10 @@ REBOOTING: Final = ".rebooting"
 """The same before a planned reboot.  This file counts only while it is new."""
 FINISHING: Final = "flightmode-finishing-"
 """Begins the name of a scope in which a replaced worker finishes its tasks.  The worker's name and a dot follow."""
+STALL_UNIT: Final = "flightmode-stall-guard.service"
 WORKER_CGROUPS: Final = tuple(
     f"system.slice/{app_paths.PRODUCTION.slice}/{prefix}"
-    for prefix in (app_paths.WORKER_PREFIX, FINISHING, app_paths.JOB_RUN_PREFIX, "flightmode-stall-guard")
+    for prefix in (app_paths.WORKER_PREFIX, FINISHING, app_paths.JOB_RUN_PREFIX, STALL_UNIT.removesuffix(".service"))
 )
 """How the cgroups of workers, jobs and the stall guard begin.  The proxy and the cache's relay go by these."""
 FINISH_S: Final = 3600
@@ -49,7 +50,6 @@ LAYERS_TIMER: Final = "flightmode-layers.timer"
 LAYERS_RUNTIME: Final = "flightmode-app-layers"
 LAYERS_RESULT: Final = f"/run/{LAYERS_RUNTIME}/{SCAN}"
 """The result of the last scan of the containers' writable layers."""
-STALL_UNIT: Final = "flightmode-stall-guard.service"
 STALL_RUNTIME: Final = "flightmode-stall-guard"
 """Below /run.  It holds the result of the last look for stalled workers."""
 STALLS: Final = "stalls.json"

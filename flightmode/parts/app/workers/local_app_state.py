@@ -12,7 +12,7 @@ import stat
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from flightmode.model.app import app_paths, app_report, task_counts
 from flightmode.model.app.app_report import (
@@ -83,8 +83,9 @@ class AppWatcher:
         running = {name for name, (_, state) in oldest.items() if state != _SUSPENDED}
         self.web_process = oldest[_WEB][0] if _WEB in oldest else None
         is_held = path_exists(self._resolve_path(app_paths.BOOT_HOLD))
-        stalls = self._read_stalls(now_s)
-        queues = self._read_queues(now_s)
+        guard_report = self._read_guard_report(now_s)
+        stalls = _parse_stalls(guard_report)
+        queues = _parse_queues(guard_report)
         workers = []
         for unit in sorted(self._resolve_path("/etc/systemd/system").glob(app_paths.worker_unit("*"))):
             name = unit.stem.removeprefix("flightmode-worker-")
@@ -133,28 +134,14 @@ class AppWatcher:
                     by_unit.setdefault(unit[1] or _WEB, []).append((start_ticks, int(directory.name), state))
         return {name: min(processes)[1:] for name, processes in by_unit.items()}
 
-    def _read_stalls(self, now_s: float) -> dict[str, tuple[str, str]]:
-        """Return the `StallState` and the queue of each worker that has left tasks waiting."""
+    def _read_guard_report(self, now_s: float) -> dict[str, Any]:
+        """Return the stall guard's last result, or nothing if it is old or unreadable."""
         try:
             text = _read_untrusted(self._resolve_path(f"/run/{app_report.STALL_RUNTIME}/{app_report.STALLS}"))
             report = json.loads(text)
-            stalls = {
-                name: (StallState(state).value, str(queue).encode(errors="replace").decode()[:100])
-                for name, (state, queue) in report["workers"].items()
-            }
-            return stalls if now_s - report["at_s"] < _STALLS_MAX_AGE_S else {}
-        except OSError, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
-            return {}
-
-    def _read_queues(self, now_s: float) -> QueuesReport:
-        try:
-            text = _read_untrusted(self._resolve_path(f"/run/{app_report.STALL_RUNTIME}/{app_report.STALLS}"))
-            report = json.loads(text)
-            queues = codec.load_if_readable(QueuesReport, json.dumps(report["queues"])) or QueuesReport()
-            is_sound = all(math.isfinite(late.age_s) and 0 <= late.length < 2**32 for late in queues.late)
-            return queues.shorten() if is_sound and now_s - report["at_s"] < _STALLS_MAX_AGE_S else QueuesReport()
+            return report if now_s - report["at_s"] < _STALLS_MAX_AGE_S else {}
         except (OSError, *UNTRUSTED_JSON_FAULTS):
-            return QueuesReport()
+            return {}
 
     def _read_task_counts(self, release: str, now_s: float) -> task_counts.TaskReport | None:
         current = self._resolve_path(app_paths.CURRENT)
@@ -180,6 +167,26 @@ class AppWatcher:
             return parse_layer_scan(text, now_s, lambda pid: path_exists(self._resolve_path(f"/proc/{pid}")))
         except OSError:
             return None
+
+
+def _parse_stalls(guard_report: dict[str, Any]) -> dict[str, tuple[str, str]]:
+    """Return the `StallState` and the queue of each worker that has left tasks waiting."""
+    try:
+        return {
+            name: (StallState(state).value, str(queue).encode(errors="replace").decode()[:100])
+            for name, (state, queue) in guard_report["workers"].items()
+        }
+    except UNTRUSTED_JSON_FAULTS:
+        return {}
+
+
+def _parse_queues(guard_report: dict[str, Any]) -> QueuesReport:
+    try:
+        queues = codec.load_if_readable(QueuesReport, json.dumps(guard_report["queues"])) or QueuesReport()
+        is_sound = all(math.isfinite(late.age_s) and 0 <= late.length < 2**32 for late in queues.late)
+        return queues.shorten() if is_sound else QueuesReport()
+    except UNTRUSTED_JSON_FAULTS:
+        return QueuesReport()
 
 
 def _add_queue_facts(worker: WorkerReport, queues: QueuesReport) -> WorkerReport:
