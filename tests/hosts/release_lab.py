@@ -10,7 +10,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -300,3 +300,37 @@ class ReleaseLab:
             stop.set()
             for thread in threads:
                 thread.join()
+
+
+@contextmanager
+def visiting_in_turn(pause_s: float, visit: Callable[[int, str], None]) -> Iterator[None]:
+    """During the block, a customer calls `visit` with a serial number and each machine in turn."""
+    stop = threading.Event()
+
+    def keep_visiting() -> None:
+        for number, machine in enumerate(itertools.cycle(APPS)):
+            if stop.wait(pause_s):
+                return
+            visit(number, machine)
+
+    customer = threading.Thread(target=keep_visiting)
+    customer.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        customer.join()
+
+
+@contextmanager
+def pages_stay_fast(lab: ReleaseLab) -> Iterator[None]:
+    in_time: list[bool] = []
+
+    def time_page(_: int, machine: str) -> None:
+        visit = lab.visit(machine, "/", 1)
+        in_time.append(visit.status == 200 and time.monotonic() - visit.at_s <= 2)
+
+    with visiting_in_turn(0.25, time_page):
+        yield
+    print(f"{sum(in_time)} of {len(in_time)} pages finished within 2 s")
+    assert sum(in_time) >= 0.99 * len(in_time) > 0

@@ -4,11 +4,9 @@ Each has its own worker and queue, so they happen at the same time.  The longest
 """
 
 import shutil
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from itertools import cycle
 from pathlib import Path
 
 import psutil
@@ -21,7 +19,7 @@ from flightmode.parts.app.workers.stall_guard import WATCH_FILE
 from flightmode.pki import write_private
 from hosts.prebuilt import copy_library
 from tests.hosts.machines import founder, missing
-from tests.hosts.release_lab import APPS, DOMAIN, ReleaseLab
+from tests.hosts.release_lab import APPS, DOMAIN, ReleaseLab, pages_stay_fast
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.memory_limit import VERSION_1, limit_memory
 from tests.unit.parts.app.project.projects import commit
@@ -130,29 +128,6 @@ def limit_exports(lab: ReleaseLab, machine: str) -> Iterator[None]:
     assert pids
     with limit_memory(pids, MEMORY_MB):
         yield
-
-
-@contextmanager
-def pages_stay_fast(lab: ReleaseLab) -> Iterator[None]:
-    in_time: list[bool] = []
-    stop = threading.Event()
-
-    def keep_visiting() -> None:
-        for machine in cycle(APPS):
-            if stop.wait(0.25):
-                return
-            visit = lab.visit(machine, "/", 1)
-            in_time.append(visit.status == 200 and time.monotonic() - visit.at_s <= 2)
-
-    customer = threading.Thread(target=keep_visiting)
-    customer.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        customer.join()
-    print(f"{sum(in_time)} of {len(in_time)} pages finished within 2 s")
-    assert sum(in_time) >= 0.99 * len(in_time) > 0
 
 
 def list_unwatched(lab: ReleaseLab) -> list[list[str]]:

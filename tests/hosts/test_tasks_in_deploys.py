@@ -1,8 +1,6 @@
 """Real Celery loses no task in a deploy, a rollback, `provision` and a reboot, while customers queue tasks."""
 
-import itertools
 import shutil
-import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +13,7 @@ from flightmode.model.app.app_paths import HOME
 from flightmode.pki import write_private
 from hosts.prebuilt import copy_library
 from tests.hosts.machines import MACHINES, founder, missing
-from tests.hosts.release_lab import APPS, DOMAIN, ReleaseLab
+from tests.hosts.release_lab import APPS, DOMAIN, ReleaseLab, visiting_in_turn
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.unit.parts.app.project.projects import commit
 from tests.wait import until_blocking
@@ -106,23 +104,14 @@ def count_done(lab: ReleaseLab) -> Counter[str]:
 def customers_order(lab: ReleaseLab, occasion: str, called: set[str], orders: set[str]) -> Iterator[None]:
     """Customers order at both entries.  The orders that were accepted join `orders`."""
     accepted = dict[str, str]()
-    stop = threading.Event()
 
-    def keep_ordering() -> None:
-        for number, machine in enumerate(itertools.cycle(APPS)):
-            if stop.wait(0.15):
-                return
-            visit = lab.visit(machine, f"/order/{occasion}{number}", 1)
-            if visit.status == 200:
-                accepted[f"{occasion}{number}"] = visit.release
+    def order(number: int, machine: str) -> None:
+        visit = lab.visit(machine, f"/order/{occasion}{number}", 1)
+        if visit.status == 200:
+            accepted[f"{occasion}{number}"] = visit.release
 
-    customer = threading.Thread(target=keep_ordering)
-    customer.start()
-    try:
+    with visiting_in_turn(0.15, order):
         yield
-    finally:
-        stop.set()
-        customer.join()
     assert set(accepted.values()) == called
     orders.update(accepted)
     print(f"{occasion}: customers have queued {Counter(accepted.values())}")
