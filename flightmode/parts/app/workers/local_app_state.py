@@ -176,7 +176,7 @@ def _parse_stalls(guard_report: dict[str, Any]) -> dict[str, tuple[str, str]]:
             name: (StallState(state).value, str(queue).encode(errors="replace").decode()[:100])
             for name, (state, queue) in guard_report["workers"].items()
         }
-    except UNTRUSTED_JSON_FAULTS:
+    except (AttributeError, *UNTRUSTED_JSON_FAULTS):
         return {}
 
 
