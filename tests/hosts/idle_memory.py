@@ -4,11 +4,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from flightmode.model.app import cache
 from flightmode.model.hosts.host_process_releases import RELEASES
 from tests.hosts.machines import Founder
 
 _LIST = f"""for process in /proc/[0-9]*; do
-    tr '\\0' ' ' < $process/cmdline | grep -q '^{RELEASES}/' || continue
+    tr '\\0' ' ' < $process/cmdline | grep -q '^{RELEASES}/' || grep -q {cache.PROXY} $process/cgroup || continue
     echo $(grep -o 'flightmode-[a-z-]*[.]service' $process/cgroup | head -n 1) \\
         $(awk '/^Pss:|^Pss_Anon:/ {{ print $2 }}' $process/smaps_rollup)
 done 2>/dev/null; true"""
@@ -28,7 +29,7 @@ Memory = Mapping[str, UnitMemory]
 
 
 def measure_memory(me: Founder, machine: str) -> Memory:
-    """Return the memory of each unit that runs a program of Flightmode."""
+    """Return the memory of each unit that runs a program of Flightmode.  The cache's address counts in any release."""
     units: dict[str, UnitMemory] = {}
     for line in me.hosts.ssh(machine, _LIST).splitlines():
         # A process may end while it is read.

@@ -343,7 +343,7 @@ def test_the_cluster_carries_out_releases_and_takes_a_bad_one_back() -> None:
             a_deploy_disturbs_nobody(lab)
             deployed_s = time.monotonic()
             with only_the_stalled_worker_is_restarted(lab):
-                idle_memory_has_not_grown(old_memory, measure_idle_memory(lab, deployed_s))
+                new_memory = measure_idle_memory(lab, deployed_s)
                 the_other_parts_work(lab)
                 an_application_machine_orders_nothing(lab)
             a_broken_page_stops_the_deploy(lab)
@@ -356,6 +356,7 @@ def test_the_cluster_carries_out_releases_and_takes_a_bad_one_back() -> None:
             a_deputy_restarts_and_goes_back_once(lab)
             a_deputy_can_do_no_more(lab)
             a_rollback_without_the_nodes_is_accepted(lab)
+        idle_memory_has_not_grown(old_memory, new_memory)
 
 
 @pytest.mark.parametrize(("breaks", "symptom"), [("speed", "took over"), ("tasks", "the task tasks.work failed")])

@@ -18,8 +18,10 @@ _REBOOTS = f"{_HOSTS}test_reboots.py::test_any_two_nodes_and_the_applications_ma
 _POWER_CUTS = f"{_HOSTS}test_power_cuts.py::test_a_new_cluster_survives_cuts_in_its_first_provision_and_deploy"
 
 TESTS = (
-    _THREE_SERVERS,
+    f"{_HOSTS}test_releases.py::test_the_cluster_carries_out_releases_and_takes_a_bad_one_back",
     UPGRADE,
+    f"{_HOSTS}test_web_traffic.py::test_customers_are_served_through_a_move_a_power_loss_and_reboots",
+    _THREE_SERVERS,
     _TWO_FAILURES,
     _REBOOTS,
     _POWER_CUTS,
@@ -29,9 +31,8 @@ TESTS = (
     f"{_HOSTS}test_bad_night.py::test_a_dropped_table_comes_back",
     f"{_HOSTS}test_all_is_lost.py::test_a_new_cluster_has_every_row_that_was_stored",
     f"{_HOSTS}test_four_commands.py::test_a_project_gets_to_https_then_a_new_password_and_a_new_machine",
-    f"{_HOSTS}test_web_traffic.py::test_customers_are_served_through_a_move_a_power_loss_and_reboots",
-    f"{_HOSTS}test_releases.py::test_the_cluster_carries_out_releases_and_takes_a_bad_one_back",
 )
+"""Those that changes break most often come first."""
 
 _SCENARIOS = "tests/simulation/test_scenarios.py::"
 _RECOVERY = "tests/unit/decide/recovery/"
