@@ -1,9 +1,9 @@
 """Refuses `FLUSHDB` to the application while the cache's own database holds more than cached values.
 
-Django's `cache.clear()` sends that command, and would erase a queue there.  Every queue has a key
-that is no string and does not expire, and a cache needs none.  Redis has no rights for a single
-database, so the right is taken away and given back.  Rights are not replicated: each server looks
-at its own keys, and a replica is ready before its promotion.
+Django's `cache.clear()` sends that command, and would erase a queue there.  Every queue has a
+non-string key without an expiry, and a cache needs none.  Redis has no ACLs for a single database,
+so the permission is revoked and granted as those keys come and go.  ACLs are not replicated: each
+server checks its own keys, so a replica is ready before its promotion.
 """
 
 import sys
@@ -31,12 +31,12 @@ return {{page[1], 0}}
 
 
 def guard_queues(connection: BlockingCacheConnection, hold_s: float = HOLD_S) -> Iterator[float]:
-    """Keep the application's right in step with the keys.  Yields each pause, for ever.  Raises OSError."""
+    """Revoke or grant `FLUSHDB` as the keys change.  Yields each pause, for ever.  Raises OSError."""
     cursor, until_s = "0", 0.0
     is_refused: bool | None = None
     while True:
-        cursor, found = connection.send_command("EVAL", _SCRIPT, "0", cursor)
-        if found == "1":
+        cursor, lasting_keys = connection.send_command("EVAL", _SCRIPT, "0", cursor)
+        if lasting_keys == "1":
             until_s = time.monotonic() + hold_s
             if not is_refused:
                 connection.send_command("ACL", "SETUSER", APP, "-flushdb")

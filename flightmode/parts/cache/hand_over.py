@@ -26,15 +26,15 @@ _DRAINS_S: Final = 2.5
 async def fail_over_before_stop(local: LocalCacheNode) -> None:
     """Before systemd stops the primary, have the Sentinels promote a replica.
 
-    This can't refuse the stop.  If it fails, the Sentinels miss the primary, and then pick the
-    replica with the most data.  A failover on request goes by offsets that may be 10 s old.
+    This can't refuse the stop.  If it fails, the Sentinels notice that the primary is down, and pick
+    the replica with the most data.  A requested failover instead uses offsets that may be 10 s old.
     """
-    seen = await local.build_client().observe_all()
-    if seen.primary != local.me or not seen.replicas:
+    observation = await local.build_client().observe_all()
+    if observation.primary != local.me or not observation.replicas:
         return
-    await _drain_writes(local, seen.replicas)
-    if not planned_stop.list_stop_needs(local.me, seen):
-        await _promote_replica(local, seen)
+    await _drain_writes(local, observation.replicas)
+    if not planned_stop.list_stop_needs(local.me, observation):
+        await _promote_replica(local, observation)
 
 
 async def _drain_writes(local: LocalCacheNode, replicas: Sequence[str]) -> None:
@@ -69,10 +69,10 @@ async def _wait_for_replicas(local: LocalCacheNode, replicas: Sequence[str], wit
         raise TimeoutError(f"the cache's replica on {', '.join(lagging)} lags, so a stop may lose writes") from None
 
 
-async def _promote_replica(local: LocalCacheNode, seen: CacheObservation) -> None:
-    able = next(each.host for each in seen.sentinels if each.candidates)
+async def _promote_replica(local: LocalCacheNode, observation: CacheObservation) -> None:
+    sentinel_host = next(sentinel.host for sentinel in observation.sentinels if sentinel.candidates)
     steerer = replace(local.build_client(STEERER), account="default")
-    await steerer.send_commands(able, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
+    await steerer.send_commands(sentinel_host, local.cache.sentinel_port, f"SENTINEL FAILOVER {GROUP}")
     await wait_until_healthy(
         local, _HANDS_OVER_S, lambda now: ["a new primary"] * (now.elected_primary_host in (None, local.me))
     )
@@ -81,10 +81,10 @@ async def _promote_replica(local: LocalCacheNode, seen: CacheObservation) -> Non
 async def hand_over_or_refuse(local: LocalCacheNode) -> bool:
     """Make it safe to stop this server, or raise OSError.  Return whether it had to hand over."""
     try:
-        seen = await _wait_until_stoppable(local)
-        if seen.primary != local.me or not seen.replicas:
+        observation = await _wait_until_stoppable(local)
+        if observation.primary != local.me or not observation.replicas:
             return False
-        await _hand_over(local, seen)
+        await _hand_over(local, observation)
     except OSError as failure:
         raise OSError(
             f"{str(failure) or NO_ANSWER}. The cache's primary was not stopped, to keep its writes. "
@@ -96,22 +96,22 @@ async def hand_over_or_refuse(local: LocalCacheNode) -> bool:
 async def _wait_until_stoppable(local: LocalCacheNode) -> CacheObservation:
     began_s = served_s = time.monotonic()
     while True:
-        asked_s, seen = time.monotonic(), await local.build_client().observe_all()
-        if planned_stop.serves_as_primary(local.me, seen):
+        asked_s, observation = time.monotonic(), await local.build_client().observe_all()
+        if planned_stop.serves_as_primary(local.me, observation):
             served_s = time.monotonic()
-        if not (needs := planned_stop.list_stop_needs(local.me, seen, down_for_s=asked_s - served_s)):
-            return seen
-        within_s = _COPIES_S if len(seen.servers) == len(local.cache.servers) else _REJOINS_S
+        if not (needs := planned_stop.list_stop_needs(local.me, observation, down_for_s=asked_s - served_s)):
+            return observation
+        within_s = _COPIES_S if len(observation.servers) == len(local.cache.servers) else _REJOINS_S
         if asked_s - began_s > within_s:
             raise TimeoutError(f"after {asked_s - began_s:.0f} s, the cache lacks {', '.join(needs)}")
         await asyncio.sleep(POLL_S)
 
 
-async def _hand_over(local: LocalCacheNode, seen: CacheObservation) -> None:
+async def _hand_over(local: LocalCacheNode, observation: CacheObservation) -> None:
     try:
-        await _drain_writes(local, seen.replicas)
+        await _drain_writes(local, observation.replicas)
     except OSError:
         await local.build_client(NODE).send_commands(local.me, local.cache.server_port, "CLIENT UNPAUSE")
         raise
     # If this fails, the failover may still come.  So the pause stays until it expires.
-    await _promote_replica(local, seen)
+    await _promote_replica(local, observation)

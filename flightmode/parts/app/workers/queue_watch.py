@@ -1,7 +1,7 @@
-"""Follows the workers' queues from look to look: where they are, how old their tasks are, and which tasks get killed.
+"""Tracks the workers' queues: where they are, how old their tasks are, and which tasks get killed.
 
-`rules/backlogs.py` and `rules/memory_kills.py` decide.  Every machine watches its own workers' queues, so two of them
-may decide the same move.  The second one then finds the task gone.
+A *look* is one run of the stall guard, once a minute.  `rules/backlogs.py` and `rules/memory_kills.py` decide.  Every
+machine watches its own workers' queues, so two machines may try to move the same task.  The second finds it gone.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -19,9 +19,9 @@ from flightmode.parts.app.workers.worker_processes import WorkerProgram, read_lo
 from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 
 _UNWATCHED_LOOKS: Final = 3
-"""A worker that has not told its queues at so many looks is reported."""
+"""A worker is reported as unwatched if its queues are still unknown after this many looks."""
 _ABSENT_S: Final = 600.0
-"""How long the queues of a worker that does not run are still watched."""
+"""How long a stopped worker's queues are still watched."""
 _FAILED_JOB_S: Final = 86400.0
 """How long a killed job of RQ is reported, if it stays among the failed ones."""
 
@@ -31,7 +31,7 @@ class _Event(Enum):
 
     STARTED = auto()
     KILLED = auto()
-    """Its main process is gone, and the kernel has killed for lack of memory."""
+    """Its main process is gone, and the OOM killer has run."""
     CHILD_KILLED = auto()
 
 
@@ -46,9 +46,9 @@ class WatchedWorker:
     ran_s: float = 0.0
     layout: QueueLayout | None = None
     silent_looks: int = 0
-    """At how many looks in a row this process has not told its layout."""
+    """The number of consecutive looks that have not learned this process's layout."""
     lost_child_s: float | None = None
-    """When a process of Celery's pool was last gone after a kill for lack of memory."""
+    """When Celery's pool last lost a process to the OOM killer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class QueueWatch:
     workers: dict[str, WatchedWorker] = field(default_factory=dict)
     queues: dict[str, WatchedQueue] = field(default_factory=dict)
     memory_kills: int | None = None
-    """The kernel's count at the last look."""
+    """The kernel's count of OOM kills at the last look."""
     report: QueuesReport = field(default_factory=QueuesReport)
 
     @property
@@ -102,19 +102,19 @@ def update_workers(
                 asked.append(program)
     layouts = learn_layouts(connection, asked, list(programs.values()), before.layouts, may_scan=may_scan)
     for name, layout in layouts.items():
-        # A Celery that consumes nothing has stalled already, and its predecessor's queues are the better answer.
+        # A Celery worker that consumes no queue has already stalled, so keep its predecessor's layout.
         if layout.queues or layout.library != "celery":
             workers[name] = replace(workers[name], layout=layout, silent_looks=0)
     return replace(before, workers=workers)
 
 
 def is_question_due(silent_looks: int) -> bool:
-    """The intervals double, because a Celery that accepts no JSON logs a critical error for each question."""
+    """Back off exponentially, because a Celery worker that rejects JSON logs a critical error for each request."""
     return silent_looks <= _UNWATCHED_LOOKS or silent_looks.bit_count() == 1
 
 
 def _follow_process(before: WatchedWorker, program: WorkerProgram | None, now_s: float) -> WatchedWorker:
-    """Count this look as silent, unless the worker is a Celery that has answered.  Others are read at each look."""
+    """Raise `silent_looks`, so that the layout is read again.  Only a Celery worker that has answered is exempt."""
     process = program.identity if program else ""
     silent_looks = before.silent_looks + 1 if process == before.process else 1
     layout = before.layout and replace(before.layout, rq_states=())
@@ -150,12 +150,12 @@ def update_queues(
             lists[address] = TaskLists(connection, layout, queue)
             events.setdefault(address, set()).add(event)
     queues = {}
-    for address, own in lists.items():
-        queues[address] = before.queues.get(address, WatchedQueue(own.queue))
+    for address, task_lists in lists.items():
+        queues[address] = before.queues.get(address, WatchedQueue(task_lists.queue))
         try:
-            queues[address] = _update_queue(own, queues[address], events[address], now_s, log)
+            queues[address] = _update_queue(task_lists, queues[address], events[address], now_s, log)
         except OSError as failure:
-            log.append(f"the queue {own.queue!r} is not judged: {failure}")
+            log.append(f"the queue {task_lists.queue!r} is not judged: {failure}")
     return replace(watch, workers=workers, queues=queues, report=_build_report(workers, queues.values(), now_s))
 
 

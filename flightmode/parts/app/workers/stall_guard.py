@@ -1,7 +1,7 @@
 """Checks this machine's workers once, and signals those that have stalled, so that systemd starts them again.
 
-`worker_processes.py` and `queue_survey.py` collect the evidence, and `rules/stalls.py` decides.  The same look
-serves `queue_watch.py`, which finds the queues, their age, and the tasks that exhaust the memory.
+`worker_processes.py` and `queue_survey.py` collect the evidence, and `rules/stalls.py` decides.  Each run, called a
+*look*, also calls `queue_watch.py`, which finds the queues, their age, and the tasks that exhaust the memory.
 
 A timer runs `daemon/stall_guard.py` every minute, as the application's user and in its sandbox.  That user has the
 cache's password and may signal its own processes, so no new privilege is needed.  The proxy reads the report, and does

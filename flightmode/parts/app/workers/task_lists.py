@@ -21,7 +21,7 @@ from flightmode.parts.cache.blocking_connection import BlockingCacheConnection
 from flightmode.program_files import render_program
 
 _PAGE: Final = 1000
-"""How many tasks one script reads, so that other clients don't wait."""
+"""How many tasks one script reads, which limits how long it blocks other clients."""
 _SEARCH_S: Final = 5.0
 _TRIAL_KEPT_S: Final = 30 * 86400
 _RECENT_FAILURE_S: Final = 180.0
@@ -37,10 +37,10 @@ class TaskLists:
     queue: str
 
     def read_list(self, key: str, newest_before: str, *, is_hit: bool) -> tuple[QueueLook | None, list[ReturnedTask]]:
-        """Return a look, or None if the list is empty.  With `is_hit`, also its new tasks that were delivered before.
+        """Return the list's state, or None if it is empty.  With `is_hit`, also return its newly redelivered tasks.
 
-        A queue is *hit* if one of its workers has just lost a process when memory ran out.
-        It reads only the tasks that have arrived since `newest_before`.  If they are too many, all count as new.
+        A queue is *hit* if one of its workers has just lost a process to the OOM killer.  Only tasks newer than the
+        digest `newest_before` are read.  If that takes too long, all tasks count as new.
         """
         length, newest, eta = self._run("summarize", key, self.layout.library)
         if not newest:
@@ -58,7 +58,7 @@ class TaskLists:
         return QueueLook(int(length), newest, max(0, survivors), _is_due(eta)), returned
 
     def list_retaken_tasks(self) -> list[ReturnedTask]:
-        """Return the due tasks that a Celery worker holds, and that have been delivered before."""
+        """Return the redelivered tasks that a Celery worker holds, except those with a future ETA."""
         rows = list(batched(self._run("list_retaken"), 6, strict=True))
         own_routes = {
             route
@@ -78,10 +78,10 @@ class TaskLists:
         return [(CeleryTask(*task), states.get(trial, KilledTaskState.ASIDE)) for *task, trial in rows]
 
     def set_aside(self, task: CeleryTask, *, is_alone: bool) -> bool:
-        """Move a task that waits or is held.  Returns False if it is gone.
+        """Move a queued or unacknowledged task to the list of those set aside.  Returns False if it is gone.
 
-        Celery then can't return the task, but a run that has begun goes on.  If that succeeds, the task runs twice.
-        With `is_alone`, a task that has been put back before has failed its trial, and stays aside.
+        Celery then can't requeue it.  A run in progress continues, and if that succeeds, the task runs twice.
+        `is_alone` means that no other task was killed.  If this run was already a retry, the task then stays aside.
         """
         outcome = "failed" if is_alone else "begun"
         return self._run("set_aside", task.tag, outcome, *self.layout.list_keys(self.queue)) == ["moved"]

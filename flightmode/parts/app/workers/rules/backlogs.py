@@ -3,7 +3,7 @@
 Celery's messages have no timestamp.  But a queue is a list that is served in order, so it is enough to remember how
 many tasks arrived at each look, and to count how many of the previous look's tasks still wait.
 
-Age alone would ring for every nightly batch.  So a queue that will be empty within `DRAIN_S` is left alone.
+Age alone would raise an alarm for every nightly batch.  So a queue that will be empty within `DRAIN_S` is left alone.
 """
 
 from dataclasses import dataclass, replace
@@ -11,14 +11,14 @@ from itertools import pairwise
 from typing import Final
 
 LATE_S: Final = 570.0
-"""Ten looks.  No queue with younger tasks is behind, and this also ends the alarm."""
+"""Ten looks.  A queue whose oldest task is younger is never behind, even if it was before."""
 OLD_S: Final = 3600.0
 """A queue that grows may be a batch that is still being queued, so it gets this long."""
 DRAIN_S: Final = 6 * 3600.0
 """The time in which a backlog must be gone.  For 100,000 tasks, that is about five a second."""
 _PACE_LOOKS: Final = 30
 _MOST_ARRIVALS: Final = 400
-"""Tasks that are older than so many looks all count as old as the oldest."""
+"""Bounds the history.  Tasks from earlier looks are given the age of the oldest task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class QueueLook:
 
 @dataclass(frozen=True, slots=True)
 class TaskArrivals:
-    """The waiting tasks that one look saw first."""
+    """The waiting tasks that first appeared at the same look."""
 
     at_s: float
     count: int
@@ -62,7 +62,7 @@ class Backlog:
 
     @property
     def age_s(self) -> float:
-        """The least time for which the oldest task had waited at the last look."""
+        """A lower bound on the oldest task's age at the last look."""
         return self.paces[-1].at_s - self.arrivals[0].at_s
 
 

@@ -1,12 +1,12 @@
 """Decides when a Celery task that exhausts the memory is set aside, and when it is tried again.
 
-With `task_acks_late`, a task returns to its queue when the kernel kills its process, and does so for ever.  The
-evidence is such a *return*, at a look before which the kernel has killed for lack of memory and the worker has lost a
-process.  The second return sets the task aside.
+With `task_acks_late`, a task returns to its queue when the kernel kills its process, and does so for ever.  Such a
+*return* counts only if, since the previous look, the OOM killer has run and the worker has lost a process.  The second
+return sets the task aside.
 
 That can hit an innocent task: threads die together, and the kernel kills the largest process, whoever has filled the
-memory.  So each task is put back after a while, one at a time.  If it is then the only one that dies, it stays aside
-until a worker of its queue is started again.
+memory.  So each task gets a *trial*: it is requeued after a while, one at a time.  If it is then the only one that
+dies, it stays aside until a worker of its queue restarts.
 """
 
 from collections.abc import Sequence
@@ -85,7 +85,7 @@ def decide_moves(
     aside: Sequence[tuple[CeleryTask, KilledTaskState]],
     now_s: float,
 ) -> tuple[KillHistory, TaskMoves]:
-    """Add a look.  `returned` is empty unless the worker was hit by a kill.  `aside` has the oldest task first."""
+    """Add a look.  `returned` is empty unless there was an OOM kill.  `aside` has the oldest task first."""
     suspects = {suspect.last.task.tag: suspect for suspect in history.suspects if now_s - suspect.at_s < REMEMBERED_S}
     sightings = {sighting.task.tag: sighting for sighting in returned}
     for tag, sighting in sightings.items():
@@ -108,7 +108,7 @@ def decide_moves(
 
 
 def _count_returns(suspect: SuspectTask | None, sighting: ReturnedTask) -> int:
-    """One return can be seen in the queue, and then at several looks in a worker."""
+    """Count a return only once, although it can appear in the queue, and then in a worker at several looks."""
     if suspect is None:
         return 1
     is_same_return = bool(sighting.taken_at) and suspect.last.taken_at in ("", sighting.taken_at)
