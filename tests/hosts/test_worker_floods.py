@@ -1,6 +1,7 @@
 """A backlog fills the queue's memory, and then workers flood the database.  Pages stay fast, and the workers get on."""
 
 import itertools
+import os
 import shutil
 import statistics
 import time
@@ -165,8 +166,15 @@ def fill_and_drain_queue(lab: ReleaseLab) -> None:
     print(f"all {len(accepted)} accepted tasks are done")
 
 
+def give_database_one_core(lab: ReleaseLab) -> None:
+    """All hosts share this machine.  A flood on every core would also starve the web servers and the customers."""
+    core = min(os.sched_getaffinity(0))
+    lab.me.hosts.ssh(lab.me.primary, f"for pid in $(pgrep -x postgres); do taskset -p -c {core} $pid || :; done")
+
+
 def flood_database(lab: ReleaseLab) -> None:
     me = lab.me
+    give_database_one_core(lab)
     calm_s = statistics.median(took_s for _, took_s in visit_pages(lab, CALM_S))
     for name in APPS:
         me.hosts.ssh(name, f"touch {HOME}/flood")
