@@ -1,14 +1,15 @@
 """A migration under its guard, with real drivers, a real proxy and a real server."""
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from bench.harness.postgres_servers import Server
-from flightmode.parts.app.migration import fence
+from bench.harness.postgres_servers import HOST, Server
+from flightmode.parts.app.migration import fence, guard
 from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, find_stop
 from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop
 from tests.integration.proxy.in_process import in_process
@@ -336,6 +337,46 @@ async def test_a_guard_that_loses_its_connection_before_the_first_statement_goes
     assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)
 
 
+async def test_a_migration_may_read_from_a_standby(tmp_path: Path) -> None:
+    with room("fm-guard-") as base, ExitStack() as stack:
+        primary = Server(base, "ams")
+        standby = Server(base, "fra")
+        primary.create()
+        stack.callback(primary.kill)
+        primary.start()
+        standby.copy(primary)
+        stack.callback(standby.kill)
+        standby.start()
+        nodes = {server.name: {"host": HOST, "port": server.port} for server in (primary, standby)}
+        proxy = stack.enter_context(in_process(primary.port, nodes=nodes))
+        standbys = [{"node": "fra", "lag_bytes": 0, "lag_s": 0, "replayed": "0/0"}]
+        proxy.proxy.topology(json.dumps({"term": 1, "revision": 2, "primary": "ams", "standbys": standbys}))
+        proxy.sample()
+        async with open_shop(proxy.port, tmp_path) as shop:
+            only_on_a_standby = "SELECT 1 / pg_is_in_recovery()::int"
+            assert await shop.migrate(only_on_a_standby, driver="psql", PGOPTIONS="-c flightmode.target=standby") == 0
+
+
+async def test_a_guard_that_may_not_take_its_locks_says_why(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(guard, "_WATCH_WITHIN_S", 2.0)
+    await shop.ask("CREATE ROLE limited LOGIN; REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC")
+    try:
+        async with asyncio.timeout(15):
+            assert await shop.migrate("SELECT", driver="psql", DATABASE_URL=shop.url.replace("postgres@", "limited@"))
+    finally:
+        await shop.ask("GRANT EXECUTE ON FUNCTION pg_terminate_backend TO PUBLIC")
+    assert "permission denied for function pg_terminate_backend" in capfd.readouterr().out
+
+
+async def test_the_run_lock_is_never_held_without_a_timeout(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fence, "TAKE_RUN_LOCK", "SELECT WHERE false")
+    connection = await shop.connect()
+    await fence.MigrationFence().maintain(connection)
+    assert await (await connection.execute("SHOW idle_session_timeout")).fetchone() == (f"{fence.SILENCE_S}s",)
+
+
 @pytest.mark.parametrize(("last", "kinds"), [("COMMIT", "hold incompatible"), ("SELECT slow()", "hold release")])
 async def test_a_commit_without_a_response_counts_as_committed(shop: Shop, last: str, kinds: str) -> None:
     await shop.ask(
@@ -356,3 +397,10 @@ async def test_in_a_pause_no_budget_applies(shop: Shop) -> None:
     migration = shop.migrate(*change, driver="psql", budget_s=0.01, is_paused=True)
     shop.grant()
     assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
+
+
+async def test_a_pause_is_not_recommended_in_a_pause(shop: Shop, capfd: pytest.CaptureFixture[str]) -> None:
+    migration = shop.migrate("ALTER TABLE hats DROP name", driver="psql", is_paused=True)
+    shop.grant(REFUSAL)
+    assert await migration == 1
+    assert "--pause" not in capfd.readouterr().out

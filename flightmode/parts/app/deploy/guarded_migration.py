@@ -265,7 +265,8 @@ class GuardedMigration:
     async def _hold_for(self, event: MigrationEvent) -> int:
         """Return what to write into the grant file.  Holds are limited, because a migration can forge events."""
         self._holds += 1
-        if self._holds > MOST_TRIES:
+        # In a pause, a further hold costs the customers nothing.
+        if self._holds > MOST_TRIES and not self._hold.is_pause:
             return REFUSAL
         # A repeated request must not extend the hold.
         if not self._hold.is_held and (problem := await self._hold.begin()):

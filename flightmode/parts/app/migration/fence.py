@@ -2,11 +2,12 @@
 
 PostgreSQL's advisory locks decide that, and no clock does:
 
-1. One guard at a time has the *run lock*.  It loses the lock with its connection, which the server closes after a
-   silence.
+1. One guard at a time has the *run lock*.  It loses the lock with its connection, which the server closes after
+   `SILENCE_S` without a query.
 2. Each session takes the shared *session lock*.  That also pins it to one server connection in the proxy.
 3. A guard that has got the run lock ends all sessions of earlier runs, and then takes its own *token lock*.
-4. A session may begin only if it sees that token after step 2.  So a later guard finds it in step 3.
+4. After step 2, a session checks that its guard still has that token, and stops otherwise.  So a later guard finds
+   every session that may write in step 3.
 
 A guard whose sessions have begun never takes the run lock again, because what its tool has read may be out of date.
 """
@@ -17,21 +18,22 @@ from typing import Any, Final
 from psycopg import AsyncConnection, Error
 
 SILENCE_S: Final = 20
-"""How long the server waits for a guard whose machine still answers.  TCP's keepalive finds a dead one sooner."""
+"""After this time, the server closes an idle guard's connection.  TCP's keepalive detects a dead machine sooner."""
 _RUN: Final = 0x464D_4D01
 _SESSION: Final = _RUN + 1
 _TOKEN: Final = _RUN + 2
 _LOCKS: Final = "FROM pg_catalog.pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND granted"
 TAKE_RUN_LOCK: Final = f"""SELECT oid::int FROM pg_catalog.pg_database
 WHERE CASE WHEN datname = pg_catalog.current_database() THEN pg_catalog.pg_try_advisory_lock({_RUN}, 0) END"""
-"""Returns a key for the session lock, whose holders may be connected to any database."""
+"""Returns no row if another guard has the lock.  Otherwise it returns the database's OID, the session lock's key."""
 LIMIT_SILENCE: Final = f"SET idle_session_timeout = '{SILENCE_S}s'"
 END_SESSIONS: Final = f"""SELECT pg_catalog.pg_terminate_backend(pid)
 {_LOCKS} AND classid = {_SESSION} AND objid::int = %s"""
 TAKE_TOKEN: Final = f"SELECT pg_catalog.pg_advisory_lock({_TOKEN}, %s::int)"
 HEARTBEAT: Final = "SELECT"
 ENTER: Final = f"""SELECT pg_catalog.pg_advisory_lock_shared({_SESSION}, ({{key}})::int);
-SELECT EXISTS (SELECT {_LOCKS} AND classid = {_TOKEN} AND objid = {{token}})"""
+SELECT pg_catalog.pg_is_in_recovery() OR EXISTS (SELECT {_LOCKS} AND classid = {_TOKEN} AND objid = {{token}})"""
+"""A standby does not see the token, but a session can't write there.  After a promotion, step 3 finds its lock."""
 
 
 class MigrationFence:
@@ -70,12 +72,12 @@ class MigrationFence:
         return False
 
     async def _take_locks(self, connection: AsyncConnection[Any]) -> None:
+        await connection.execute(LIMIT_SILENCE)
         row = await (await connection.execute(TAKE_RUN_LOCK)).fetchone()
         self.is_waiting = row is None
         if row is None:
             return
-        await connection.execute(LIMIT_SILENCE)
-        # Their transactions may still commit, until their locks are gone.
+        # An earlier run's session may still commit until its lock is gone, so the next call checks again.
         if await (await connection.execute(END_SESSIONS, row)).fetchone():
             return
         token = secrets.randbits(31)

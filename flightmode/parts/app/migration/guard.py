@@ -76,7 +76,8 @@ class MigrationGuard:
         with closing(server):
             status = await self._run_watched(_run_command(command, redirected))
         if stop := self._stop:
-            advice = [stop.remedy] if stop.cause == ABANDONED else [_ROLLED_BACK, stop.remedy, _PAUSE]
+            pause = [] if settings.is_paused else [_PAUSE]
+            advice = [stop.remedy] if stop.cause == ABANDONED else [_ROLLED_BACK, stop.remedy, *pause]
             os.write(1, "\n".join((f"\n{STOPPED}{stop.cause}", *advice, "")).encode())
             return 1
         if self._has_had_login:

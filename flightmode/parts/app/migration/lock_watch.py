@@ -65,9 +65,10 @@ class LockWatch:
     async def _watch(self, is_needed: Callable[[], bool]) -> None:
         async with await connect(self._address) as connection:
             await connection.execute(_PIN)
-            self.is_connected.set()
             while not connection.closed:
                 await self.fence.maintain(connection)
+                # Only now, so that the guard reports a lasting error of the fence instead of waiting forever.
+                self.is_connected.set()
                 rows = await (await connection.execute(_WAITS)).fetchall() if is_needed() else []
                 self.waits = [LockWait(*row) for row in rows]
                 if self.awaited:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from flightmode import errors
+from flightmode.parts.app.deploy import guarded_migration
 from flightmode.parts.app.migration.events import ABANDONED, STOPPED
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.remote.port import RemoteCommandResult
@@ -56,6 +57,14 @@ async def test_a_pause_lasts_from_before_the_migration_until_the_switch(shop: Si
     assert shop.story == f"{STOPPED_TASKS}, pause ams, pause fra, migrate, b ams, open ams, b fra, open fra"
     assert (shop.gaps, shop.cautions) == (0, "")
     assert is_at_rest(shop)
+
+
+async def test_only_a_pause_grants_any_number_of_holds(shop: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(guarded_migration, "MOST_TRIES", 0)
+    with pytest.raises(errors.MigrationFailed, match="requests could not be held"):
+        await shop.deploy("b")
+    await deploy_with_pause(shop)
+    assert shop.history == ["a", "b"]
 
 
 async def test_a_pause_ends_when_its_migration_fails(shop: Site) -> None:
