@@ -40,8 +40,8 @@ from flightmode.shell_template import sh
 CLIENTS = 16
 HOSTS = (*NODES, APP)
 _INTERRUPTED = 130
-LONGEST_S = 300.0
-"""It takes about two minutes; a slow machine gets more, and nobody waits for ever."""
+LONGEST_S = 900.0
+"""It takes about two minutes, and over five on a slow or busy machine.  The limit is only against a hang."""
 _DEBIANS = Path("/usr/lib/postgresql")
 
 _TIMING = {"settle_s": 5.0}
