@@ -68,8 +68,19 @@ def wrapping(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def own_ssh_connections() -> Generator[None]:
-    """End a test's SSH connections and forget its aliases, as the end of a command does."""
+def own_command(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Generator[None]:
+    """Begin and end each test as a command does, and keep a unit test away from other machines.
+
+    It is a single fixture, because pytest's work for each fixture takes longer than a typical unit test.
+    """
+    forget_changes()
+    file = file_of(request.node.nodeid)
+    if file.startswith(("tests/unit/", "tests/house/")):
+        _send_no_drill_holds(monkeypatch)
+        _skip_release_probes(monkeypatch)
+        # The client judges an error by its traceback, to which this would add a frame.
+        if not file.startswith("tests/unit/client/"):
+            _allow_only_loopback(monkeypatch)
     yield
     if pool := sys.modules.get("flightmode.remote.ssh_pool"):
         pool.close_masters()
@@ -77,24 +88,14 @@ def own_ssh_connections() -> Generator[None]:
         config.is_alias_of.cache_clear()
 
 
-@pytest.fixture(autouse=True)
-def own_changes() -> None:
-    """Forget what earlier tests have changed, as the start of a command does."""
-    forget_changes()
+def _send_no_drill_holds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a command from calling the made-up addresses in its flightmode.toml."""
+    holds = import_module("flightmode.parts.drills.operations.hold_off_drills")
+    monkeypatch.setattr(holds, "send_hold", lambda *_: None)
 
 
-@pytest.fixture(autouse=True)
-def no_drill_holds(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep a command in a unit test from calling the made-up addresses in its flightmode.toml."""
-    if file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
-        monkeypatch.setattr("flightmode.parts.drills.operations.hold_off_drills.send_hold", lambda *_: None)
-
-
-@pytest.fixture(autouse=True)
-def no_release_probes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Spare a command in a unit test the failing `ssh` to each made-up address, which would ask for its release."""
-    if not file_of(request.node.nodeid).startswith(("tests/unit/", "tests/house/")):
-        return
+def _skip_release_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Spare a command the failing `ssh` to each made-up address, which would ask for its release."""
     check = import_module("flightmode.operations.checks.supported_release")
     read_state = check._read_upgrade_state
 
@@ -104,13 +105,8 @@ def no_release_probes(request: pytest.FixtureRequest, monkeypatch: pytest.Monkey
     monkeypatch.setattr(check, "_read_upgrade_state", read_locally)
 
 
-@pytest.fixture(autouse=True)
-def only_loopback(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make other machines unreachable for a unit test, because its made-up addresses may exist in a real network."""
-    file = file_of(request.node.nodeid)
-    # The client judges an error by its traceback, to which this would add a frame.
-    if not file.startswith(("tests/unit/", "tests/house/")) or file.startswith("tests/unit/client/"):
-        return
+def _allow_only_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make other machines unreachable, because a test's made-up addresses may exist in a real network."""
     connect = socket.socket.connect
 
     def connect_locally(self: socket.socket, address: Any) -> None:

@@ -72,6 +72,7 @@ def nobody(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 @pytest.mark.usefixtures("bundle")
 async def test_requests_do_not_load_the_authorities_again(nobody: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ssl, "create_default_context", load := Mock(wraps=ssl.create_default_context))
+    monkeypatch.setattr("flightmode.backups.pgbackrest.s3._MAX_PAUSES_S", (0.01,) * 4)
     bucket = S3Bucket(Backup(kind=BackupStorageKind.S3, bucket="b", endpoint=nobody, uri_style="path"), "id", "key")
     duty = DependenciesDuty({"pay": MonitoredService(f"https://{nobody}", 500)}, AsyncMock(DomainExpiryCache))
     for _ in range(5):

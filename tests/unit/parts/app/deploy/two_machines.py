@@ -144,7 +144,8 @@ class Host:
 
     def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
-        written = re.search(r"^\(printf '%s\\n' (?!unfinished)(.*) > \S+/draft &&", command, re.MULTILINE)
+        # A pattern that begins with `^` is tried at each position of a long script.
+        written = re.search(r"\n\(printf '%s\\n' (?!unfinished)(.*) > \S+/draft &&", command)
         text = shlex.split(written[1])[0] if written else ""
         if self.workers and RESUME_WORKERS in command:
             self.workers = "installed"
@@ -157,7 +158,7 @@ class Host:
         elif found := re.search(r"\nrm -f \S+/built/([\w-]+)\Z", command):
             self.built.discard(found[1])
             self.archive = b"source"
-        elif found := re.search(r"^\(sync -f \S+/releases/([\w-]+)\)$", command, re.MULTILINE):
+        elif found := re.search(r"\n\(sync -f \S+/releases/([\w-]+)\)$", command, re.MULTILINE):
             if "app.build" in site.broken:
                 return RemoteCommandResult(1, "Traceback (most recent call last):\nKeyError: 'ONE'", "")
             if "build" in site.broken:
