@@ -196,3 +196,5 @@ def pytest_collection() -> Generator[None, object, object]:
 def pytest_collection_finish() -> None:
     gc.collect()
     gc.freeze()
+    # At the default of 2,000 objects, collections take a twentieth of the tests' time.
+    gc.set_threshold(20_000)

@@ -139,6 +139,7 @@ async def test_a_failed_validation_ends_the_order_and_names_the_domain(pebble: P
     assert (forgotten["has_ended"], "forgotten" in forgotten["problem"]) == (True, True)
 
 
+@pytest.mark.slow
 def test_wrong_settings_name_what_to_correct(pebble: Pebble) -> None:
     def problem(directory: str, roots: str) -> str:
         return str(handle_call("advice", ("",), (directory, (SHOP,), "", roots))["problem"])
@@ -204,6 +205,7 @@ def test_advice_has_the_authority_s_time_and_window(imitation: Imitation) -> Non
 # ------------------------------------------------------------------------- the child process
 
 
+@pytest.mark.slow
 async def test_a_cancelled_call_kills_its_process_and_a_late_one_is_an_error() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(WAIT_S)

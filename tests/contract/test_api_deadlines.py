@@ -127,6 +127,7 @@ async def test_a_stop_ends_a_watch_without_an_error_and_still_answers_a_request(
     assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
 
 
+@pytest.mark.slow
 async def test_stalled_connections_are_closed_and_working_ones_are_not(
     node: Node, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -30,6 +30,8 @@ from flightmode.pki import CertificateAuthority, client_context
 from tests.unit.views import view
 from tests.wait import WAIT_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Node:
@@ -112,7 +114,6 @@ def frozen(process: psutil.Process) -> Iterator[None]:
         process.resume()
 
 
-@pytest.mark.slow
 async def test_it_shows_the_last_look_and_every_decision_of_weight(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look("one")
@@ -124,7 +125,6 @@ async def test_it_shows_the_last_look_and_every_decision_of_weight(tmp_path: Pat
         assert [tale["rule"] for tale in tales] == ["one", "two", "three"]
 
 
-@pytest.mark.slow
 async def test_one_that_dies_is_started_again_and_knows_what_was_told_before(
     tmp_path: Path,
 ) -> None:
@@ -138,7 +138,6 @@ async def test_one_that_dies_is_started_again_and_knows_what_was_told_before(
         assert process.pid not in [each.pid for each in children()]
 
 
-@pytest.mark.slow
 async def test_it_knows_the_changes_of_the_agent_before(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look("last night", replace(view(), wall_s=1.0))
@@ -148,7 +147,6 @@ async def test_it_knows_the_changes_of_the_agent_before(tmp_path: Path) -> None:
         await node.until("/why", lambda tales: [tale["rule"] for tale in tales] == ["last night", "today"])
 
 
-@pytest.mark.slow
 async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Path) -> None:
     async with agent(tmp_path, loaded=True, beat_s=0.5) as node:
         (process,) = children()
@@ -160,7 +158,6 @@ async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Pa
         await until(lambda: not process.is_running())
 
 
-@pytest.mark.slow
 async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> None:
     async with agent(tmp_path, loaded=True) as node:
         (process,) = children()
@@ -169,7 +166,6 @@ async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> Non
         assert [each.pid for each in children()] == [process.pid]
 
 
-@pytest.mark.slow
 async def test_one_that_was_loaded_and_is_not_needed_ends(tmp_path: Path) -> None:
     config = parse_config(render_sample_config({"cluster": {"name": "main"}, "nodes": nodes_at(8008)}))
     answering = ApiSupervisor(ApiSetup(config, "ams"))
@@ -179,7 +175,6 @@ async def test_one_that_was_loaded_and_is_not_needed_ends(tmp_path: Path) -> Non
     assert not children()
 
 
-@pytest.mark.slow
 async def test_one_that_is_frozen_keeps_no_agent_from_looking_and_ending(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look("one")
@@ -211,7 +206,6 @@ async def test_names_of_roles_and_databases_are_for_who_has_a_certificate(tmp_pa
         assert known["nodes"][0]["warnings"] == [named]
 
 
-@pytest.mark.slow
 async def test_connections_that_never_begin_tls_are_few_and_short(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look()

@@ -171,6 +171,7 @@ def test_ci_gets_only_the_status_and_the_releases(cluster: Cluster) -> None:
         assert ask_each_node(secret, path) == [403, 403]
 
 
+@pytest.mark.slow
 def test_redis_refuses_it_although_it_trusts_its_ca(cluster: Cluster, tmp_path: Path) -> None:
     home = cluster.toml.parent
     tls = home / "nodes/ams/tls"
@@ -203,6 +204,7 @@ def test_redis_refuses_it_although_it_trusts_its_ca(cluster: Cluster, tmp_path: 
         redis.wait(WAIT_S)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("caller", ["ci", "owner"])
 def test_a_deploy_takes_no_answer_from_postgres_on_the_apis_port(cluster: Cluster, tmp_path: Path, caller: str) -> None:
     secret = parse_ci_secret(cluster.add("github"))
@@ -236,6 +238,7 @@ def test_a_deploy_takes_no_answer_from_postgres_on_the_apis_port(cluster: Cluste
         asyncio.run(ask())
 
 
+@pytest.mark.slow
 def test_status_needs_only_the_secret(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(SECRET_VARIABLE, cluster.add("github"))
     monkeypatch.chdir(cluster.disks["wit"].secrets)
@@ -251,6 +254,7 @@ def test_status_needs_only_the_secret(cluster: Cluster, monkeypatch: pytest.Monk
     assert flightmode(cluster.capsys, "status", "--json", "--config", cluster.toml).json["node"] == "ams"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("fault", [{"is_reachable": False}, {"loses_writes": True}])
 def test_remove_fails_until_every_node_refuses(cluster: Cluster, fault: dict[str, bool]) -> None:
     secret = cluster.add("github")
@@ -266,6 +270,7 @@ def test_remove_fails_until_every_node_refuses(cluster: Cluster, fault: dict[str
     assert ask_each_node(secret) == [403, 403]
 
 
+@pytest.mark.slow
 def test_remove_revokes_first_and_fails_until_every_machine_has_dropped_its_builds(cluster: Cluster) -> None:
     secret = cluster.add("github")
     apps = '[provision.apps.web]\nhost = "127.0.0.4"\n[app]\ncommand = "serve"\n'
@@ -282,6 +287,7 @@ def test_remove_revokes_first_and_fails_until_every_machine_has_dropped_its_buil
     assert not web.has_build_cache
 
 
+@pytest.mark.slow
 def test_a_failed_add_prints_no_secret_and_can_be_repeated(cluster: Cluster) -> None:
     cluster.disks["fra"].is_reachable = False
     failed = cluster.ci("add", "github")
@@ -290,6 +296,7 @@ def test_a_failed_add_prints_no_secret_and_can_be_repeated(cluster: Cluster) -> 
     assert ask_each_node(cluster.add("github")) == [200, 200]
 
 
+@pytest.mark.slow
 def test_wrong_names_change_nothing(cluster: Cluster) -> None:
     secret = cluster.add("github")
     for words in (("add", "github"), ("add", "Git Hub"), ("remove", "githbu")):
@@ -299,6 +306,7 @@ def test_wrong_names_change_nothing(cluster: Cluster) -> None:
     assert ask_each_node(secret) == [200, 200]
 
 
+@pytest.mark.slow
 def test_an_outdated_directory_does_not_admit_a_removed_secret_again(cluster: Cluster, tmp_path: Path) -> None:
     secret = cluster.add("github")
     outdated = shutil.copytree(cluster.toml.parent, tmp_path / "outdated")
@@ -314,6 +322,7 @@ def test_a_damaged_list_admits_nobody(cluster: Cluster) -> None:
     assert ask_each_node(secret) == [403, 200]
 
 
+@pytest.mark.slow
 def test_provision_brings_the_list_to_database_nodes_without_a_restart(cluster: Cluster) -> None:
     cluster.add("github")
     cluster_dir = load_cluster_dir(cluster.toml)
@@ -324,6 +333,7 @@ def test_provision_brings_the_list_to_database_nodes_without_a_restart(cluster: 
     assert restarts == {"ams": [()], "fra": [()], "wit": []}
 
 
+@pytest.mark.slow
 def test_only_a_new_ca_outdates_a_secret(cluster: Cluster) -> None:
     cluster_dir = load_cluster_dir(cluster.toml)
     assert CI_SECRET not in list_manual_secrets(cluster_dir)

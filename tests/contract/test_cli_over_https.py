@@ -53,20 +53,24 @@ def test_status_shows_the_cluster_at_a_glance(shell: Shell) -> None:
         assert name in words
 
 
+@pytest.mark.slow
 def test_status_for_programs_is_what_the_api_says(shell: Shell) -> None:
     status = shell("status", "--json").json
     assert (status["writes"], status["state"]["term"]) == ("ams", 4)
 
 
+@pytest.mark.slow
 def test_status_prefers_the_leaders_words_to_those_of_others(shell: Shell) -> None:
     assert shell("status", "--json").json["node"] == "ams"
 
 
+@pytest.mark.slow
 def test_status_prefers_a_node_that_reaches_the_store(shell: Shell, nodes: Nodes) -> None:
     nodes.faces["ams"].view = view("ams", store=store(reachable=False))
     assert shell("status", "--json").json["node"] != "ams"
 
 
+@pytest.mark.slow
 def test_status_prefers_who_knows_a_newer_term(shell: Shell, nodes: Nodes) -> None:
     newer = store(state=replace(STATE, term=5, leader="fra"))
     nodes.faces["wit"].view = view("wit", store=newer)
@@ -78,12 +82,14 @@ def test_status_of_one_node_asks_that_one(shell: Shell) -> None:
     assert shell("status", "--json", "--node", "nobody").error["code"] == "FM522"
 
 
+@pytest.mark.slow
 def test_status_of_a_cluster_that_takes_no_writes_is_not_0(shell: Shell, nodes: Nodes) -> None:
     nodes.see(state=None)
     ran = shell("status")
     assert (ran.status, "no cluster yet" in ran.out) == (1, True)
 
 
+@pytest.mark.slow
 def test_a_strict_status_is_content_with_a_whole_cluster_only(shell: Shell, nodes: Nodes) -> None:
     assert shell("status", "--strict").status == 0
     troubled = {
@@ -103,6 +109,7 @@ def test_a_strict_status_is_content_with_a_whole_cluster_only(shell: Shell, node
     assert shell("status", "--strict", "--json").status == 0
 
 
+@pytest.mark.slow
 def test_a_cluster_without_backups_is_green_only_if_its_file_wants_none(shell: Shell, nodes: Nodes) -> None:
     assert shell("status", "--strict").status == 0
     nodes.toml.write_text(nodes.toml.read_text().replace("[backup]\nrequired = false\n", ""))
@@ -115,6 +122,7 @@ def test_a_cluster_without_backups_is_green_only_if_its_file_wants_none(shell: S
     assert (line["go"], line["evidence"]) == (False, finding["what"])
 
 
+@pytest.mark.slow
 def test_status_survives_nodes_that_do_not_answer(shell: Shell, nodes: Nodes) -> None:
     let_be_off(nodes, "fra", free_port())
     assert shell("status", "--json").json["writes"] == "ams"
@@ -122,6 +130,7 @@ def test_status_survives_nodes_that_do_not_answer(shell: Shell, nodes: Nodes) ->
     assert (ran.status, ran.error["code"], ran.error["retry"]) == (69, "FM520", True)
 
 
+@pytest.mark.slow
 def test_status_shows_what_is_wrong(shell: Shell, nodes: Nodes) -> None:
     sick = member("fra", problem="FM608: a rewind was begun", warnings=("disk",))
     about = (seen(member("ams", pending_restart=("max_connections",))), seen(sick, 30))
@@ -150,6 +159,7 @@ EFFECTS = (
 PAUSED = replace(STATE, pause=ClusterPause(WALL_S + 60, "ada"))
 
 
+@pytest.mark.slow
 def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(shell: Shell, nodes: Nodes) -> None:
     left_by_its_leader(nodes, ALONE)
     ran = shell("status")
@@ -161,6 +171,7 @@ def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(shell: Sh
     assert shell("status", "--json").status == 1
 
 
+@pytest.mark.slow
 def test_status_says_that_nobody_takes_over_in_a_pause(shell: Shell, nodes: Nodes) -> None:
     left_by_its_leader(nodes, PAUSED)
     ran = shell("status")
@@ -171,6 +182,7 @@ def test_status_says_that_nobody_takes_over_in_a_pause(shell: Shell, nodes: Node
     assert f"to fail over now. {EFFECTS} FM653 next: flightmode failover --help" in words
 
 
+@pytest.mark.slow
 def test_status_says_what_a_cluster_without_etcd_waits_for(shell: Shell, nodes: Nodes) -> None:
     left_by_its_leader(nodes, STATE, reachable=False)
     ran = shell("status")
@@ -180,6 +192,7 @@ def test_status_says_what_a_cluster_without_etcd_waits_for(shell: Shell, nodes: 
     assert "No standby can take over until etcd answers" in words
 
 
+@pytest.mark.slow
 def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(shell: Shell, nodes: Nodes) -> None:
     """This happens during a pause for maintenance of the agents."""
     nodes.see(state=PAUSED, members=(seen(member("ams"), 3600), seen(member("fra"))))
@@ -234,6 +247,7 @@ def test_a_switchover_is_asked_for_and_waited_for(shell: Shell, nodes: Nodes) ->
     assert (nodes.asked[0].node, nodes.asked[0].asked_by) == ("fra", "operator")
 
 
+@pytest.mark.slow
 def test_a_switchover_to_whoever_is_in_sync(shell: Shell, nodes: Nodes) -> None:
     nodes.answers[RequestKind.SWITCHOVER] = (True, "fra leads term 5")
     ran = shell("switchover", "--json")
@@ -274,6 +288,7 @@ def test_a_planned_switchover_needs_every_slot_on_the_standby(nodes: Nodes, on_s
         asyncio.run(check())
 
 
+@pytest.mark.slow
 def test_a_switchover_only_names_unlogged_tables(shell: Shell, nodes: Nodes) -> None:
     report_slots(nodes, on_standby=2)
     ran = shell("switchover")
@@ -281,6 +296,7 @@ def test_a_switchover_only_names_unlogged_tables(shell: Shell, nodes: Nodes) -> 
     assert "Unlogged tables will be empty in shop." in ran.err
 
 
+@pytest.mark.slow
 def test_a_switchover_that_is_refused_says_why(shell: Shell, nodes: Nodes) -> None:
     nodes.answers[RequestKind.SWITCHOVER] = (False, "the cluster is paused")
     ran = shell("switchover", "--json")
@@ -288,6 +304,7 @@ def test_a_switchover_that_is_refused_says_why(shell: Shell, nodes: Nodes) -> No
     assert ran.error["message"] == "the cluster is paused"
 
 
+@pytest.mark.slow
 def test_a_switchover_that_takes_too_long_stays_asked_for(shell: Shell, nodes: Nodes) -> None:
     ran = shell("switchover", "--wait", "0.3", "--json")
     assert (ran.status, ran.error["code"]) == (75, "FM506")
@@ -295,16 +312,19 @@ def test_a_switchover_that_takes_too_long_stays_asked_for(shell: Shell, nodes: N
     assert (again.status, again.error["code"]) == (75, "FM503")
 
 
+@pytest.mark.slow
 def test_a_wish_may_only_be_left(shell: Shell, nodes: Nodes) -> None:
     ran = shell("switchover", "--wait", "0", "--json")
     assert (ran.status, ran.json["open"]) == (0, True)
 
 
+@pytest.mark.slow
 def test_a_switchover_to_the_witness_is_refused_by_the_node(shell: Shell) -> None:
     ran = shell("switchover", "--to", "wit", "--json")
     assert (ran.status, ran.error["code"]) == (64, "FM502")
 
 
+@pytest.mark.slow
 def test_without_a_certificate_of_the_cluster_nothing_is_done(shell: Shell, nodes: Nodes, tmp_path: Path) -> None:
     foreign = tmp_path / "foreign"
     CertificateAuthority.create("main").issue_client("eve").save(foreign, "client")
@@ -315,6 +335,7 @@ def test_without_a_certificate_of_the_cluster_nothing_is_done(shell: Shell, node
     assert nodes.asked == []
 
 
+@pytest.mark.slow
 def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(shell: Shell, nodes: Nodes) -> None:
     """The certificate is checked only then, because the check takes longer than a request."""
     own = nodes.directory / "operator"
@@ -330,6 +351,7 @@ def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(shell: Shell
 # ------------------------------------------------------------------------- the other verbs
 
 
+@pytest.mark.slow
 def test_a_pause_says_until_when(shell: Shell, nodes: Nodes) -> None:
     nodes.answers[RequestKind.PAUSE] = (True, "done as asked")
     ran = shell("pause", "--for", "15m")
@@ -337,7 +359,7 @@ def test_a_pause_says_until_when(shell: Shell, nodes: Nodes) -> None:
     assert re.fullmatch(r"no failover and no fencing until [\d: -]+\n", ran.out)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "kind", "node"),
     [
@@ -358,12 +380,14 @@ def test_a_verb_is_asked_for_and_its_end_told(
         assert nodes.asked[0].until_wall_s == WALL_S + 900
 
 
+@pytest.mark.slow
 def test_a_reload_of_everything_goes_to_every_database_node(shell: Shell, nodes: Nodes) -> None:
     nodes.answers[RequestKind.RELOAD] = (True, "reloaded")
     assert shell("reload").status == 0
     assert [request.node for request in nodes.asked] == ["ams", "fra"]
 
 
+@pytest.mark.slow
 def test_a_reload_of_everything_goes_past_a_node_that_does_not_answer(shell: Shell, nodes: Nodes) -> None:
     """The primary must get new access rules even while the standby is down."""
     ran = shell("reload", "--wait", "0.5", "--json")
@@ -373,12 +397,14 @@ def test_a_reload_of_everything_goes_past_a_node_that_does_not_answer(shell: She
     assert {request.node for request in nodes.asked} == {"ams", "fra"}
 
 
+@pytest.mark.slow
 def test_a_reinit_asks_first(shell: Shell, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     assert shell("reinit", "fra", "--json").status == 1
     assert nodes.asked == []
 
 
+@pytest.mark.slow
 def test_why_of_a_node_is_told_by_it(shell: Shell, nodes: Nodes) -> None:
     decision = Decision("following: claim", "ams is silent", (), DecisionMemory(), 1.0)
     nodes.faces["fra"].tales = (summarize_decision(WALL_S, decision),)
@@ -387,6 +413,7 @@ def test_why_of_a_node_is_told_by_it(shell: Shell, nodes: Nodes) -> None:
     assert "nothing has been decided yet" in shell("why", "--node", "ams").out
 
 
+@pytest.mark.slow
 def test_why_tells_one_story_of_all_nodes(shell: Shell, nodes: Nodes) -> None:
     def tale(after_s: float, rule: str) -> DecisionSummary:
         return summarize_decision(WALL_S + after_s, Decision(rule, "so it is", (), DecisionMemory(), 1.0))

@@ -87,7 +87,7 @@ async def test_a_change_touches_one_value_among_500_records(service: Any, provid
     assert zone_of(service) == others | {("shop", "A", f"192.0.2.{n}", 120) for n in (2, 3)}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @on(*ALL, *QUICK)
 async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(service: Any, provider: DnsProvider) -> None:
     before = zone_of(service)
@@ -119,6 +119,7 @@ def test_this_suite_holds_exactly_the_providers_that_are_listed_as_tested() -> N
     assert {str(each).partition(",")[0] for each in held} == {*TESTED}
 
 
+@pytest.mark.slow_but_first
 @on(*FIXED_TTL)
 @pytest.mark.parametrize("label", ["", pytest.param("shop", marks=pytest.mark.slow)])
 async def test_a_failover_touches_one_address_although_other_names_have_it_too(

@@ -42,6 +42,7 @@ def test_a_failover_is_refused_while_the_leader_lives(shell: Shell, nodes: Nodes
     assert nodes.asked == []
 
 
+@pytest.mark.slow
 def test_a_failover_is_refused_while_a_standby_follows_a_leader_without_its_agent(shell: Shell, nodes: Nodes) -> None:
     """Its PostgreSQL accepts commits, and the cluster would lose them."""
     nodes.see(state=ALONE, members=(seen(member("ams"), 3600), seen(member("fra"))))
@@ -89,6 +90,7 @@ def test_a_failover_passes_on_that_it_must_not_ask_the_witness(shell: Shell, nod
     assert (ran.status, nodes.asked[0].without_witness) == (0, True)
 
 
+@pytest.mark.slow
 def test_a_failover_may_go_on_without_asking(shell: Shell, nodes: Nodes) -> None:
     gone(nodes)
     nodes.answers[RequestKind.FAILOVER] = (True, "fra leads term 5")

@@ -32,6 +32,7 @@ ACCESS = AccessControl(None, frozenset(("ams", "fra")), witnesses=frozenset(("wi
 CODES = {"": "", "release": "FM680", "password": PasswordChangeOpen.code, "limits": "FM988", "mute": "FM972"}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("fault_of_fra", CODES)
 async def test_the_metric_is_green_only_if_no_node_has_a_concern(tmp_path: Path, fault_of_fra: str) -> None:
     authority, store = CertificateAuthority.create("main"), MemoryStore(MemoryCluster())

@@ -46,6 +46,7 @@ async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[ClusterNode, ..
         assert ended
 
 
+@pytest.mark.slow
 def test_an_agent_that_ends_leaves_no_trace_in_its_log(
     nodes: tuple[ClusterNode, ...], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -92,6 +93,7 @@ async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[ClusterNode, ...],
         assert heard(heartbeats, "ams").agent_udp_s is None
 
 
+@pytest.mark.slow
 async def test_a_sender_that_continues_after_a_silence_stood_still(nodes: tuple[ClusterNode, ...]) -> None:
     fra = nodes[1]
     async with running(fra, nodes) as heartbeats:
@@ -111,6 +113,7 @@ async def test_a_sender_that_continues_after_a_silence_stood_still(nodes: tuple[
         await until(lambda: [each.node for each in heartbeats.received_heartbeats().stalls] == ["ams"])
 
 
+@pytest.mark.slow
 async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
     nodes: tuple[ClusterNode, ...],
 ) -> None:
@@ -131,6 +134,7 @@ def times(heartbeats: NetworkHeartbeats) -> tuple[float, float]:
     return of.agent_udp_s, of.agent_tcp_s
 
 
+@pytest.mark.slow
 async def test_another_key_is_another_cluster(nodes: tuple[ClusterNode, ...]) -> None:
     ams, fra, wit = nodes
     async with (
@@ -194,6 +198,7 @@ async def test_the_fence_is_told_numbers_and_not_names(nodes: tuple[ClusterNode,
         assert all(each.rpartition(":")[0] in ("127.0.0.1", "[::1]") for each in heartbeats.targets)
 
 
+@pytest.mark.slow
 async def test_a_promise_is_asked_for_and_given_over_the_same_port(
     nodes: tuple[ClusterNode, ...],
 ) -> None:
@@ -229,6 +234,7 @@ async def test_a_database_node_measures_its_round_trips(nodes: tuple[ClusterNode
         assert witness.received_heartbeats().round_trips == ()
 
 
+@pytest.mark.slow
 async def test_a_link_that_becomes_slow_is_noticed_by_new_handshakes(
     nodes: tuple[ClusterNode, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -71,6 +71,7 @@ async def node(tls: Path) -> AsyncIterator[Node]:
     await serving
 
 
+@pytest.mark.slow
 async def test_a_browser_gets_a_short_and_current_certificate_until_the_node_s_own_ends(node: Node) -> None:
     own = read_certificate(node.tls / "node.crt")
     ends_s = own.not_valid_after_utc.timestamp()
@@ -85,6 +86,7 @@ async def test_a_browser_gets_a_short_and_current_certificate_until_the_node_s_o
     assert await node.shows(["http/1.1"]) == await node.shows([]) == own
 
 
+@pytest.mark.slow
 async def test_without_a_usable_file_a_browser_gets_the_node_s_own_certificate(node: Node, tmp_path: Path) -> None:
     own, path = read_certificate(node.tls / "node.crt"), node.tls / BROWSER_CERTIFICATES
     CertificateAuthority.load(tmp_path / "ca").issue_node("fra", ["127.0.0.1"]).save(tmp_path / "nodes/fra/tls", "node")
@@ -126,6 +128,7 @@ def test_the_file_changes_only_with_the_node_s_certificate_and_needs_its_ca(tls:
     assert issue_browser_certificates(tmp_path, "ams") is None
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("tls")
 def test_a_deputy_s_file_has_the_algorithms_of_older_phones(tmp_path: Path) -> None:
     given = issue_deputy_certificate(tmp_path, "anna")

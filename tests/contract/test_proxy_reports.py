@@ -100,6 +100,7 @@ async def reports(url: str, tls: Path) -> list[dict[str, Any]]:
     return [each["traffic"] for each in json.loads(body)["proxies"] if each["traffic"]]
 
 
+@pytest.mark.slow
 async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
     here: InProcess, url: str, tls: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -129,6 +130,7 @@ async def test_a_running_proxy_reports_past_a_hung_node_and_says_when_it_leaves(
     assert first["process"] == last["process"] != ""
 
 
+@pytest.mark.slow
 async def test_an_idle_proxy_reports_that_its_probe_fails(
     url: str, tls: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

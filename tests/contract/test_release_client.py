@@ -210,6 +210,7 @@ async def test_no_finding_stops_the_first_deploy_of_a_restored_cluster(bed: Bed)
         await task
 
 
+@pytest.mark.slow
 async def test_a_deploy_is_uploaded_ordered_and_watched_past_a_dead_node(bed: Bed) -> None:
     task, order = await bed.begin(bed.owner.deploy_commit(PACKED))
     assert order.holders == NODES
@@ -233,6 +234,7 @@ async def test_a_deploy_is_uploaded_ordered_and_watched_past_a_dead_node(bed: Be
     assert raised.value.hint_text == MigrationFailed.hint
 
 
+@pytest.mark.slow
 async def test_an_upload_resumes_and_a_lost_answer_makes_no_second_order(bed: Bed) -> None:
     posts = list[str]()
 
@@ -260,6 +262,7 @@ def test_each_part_settles_at_a_size_that_arrives_in_time(bytes_per_s: int) -> N
         assert min(bytes_per_s, CHUNK_BYTES) <= size <= min(2.5 * bytes_per_s, CHUNK_BYTES)
 
 
+@pytest.mark.slow
 async def test_the_same_command_watches_again_and_another_is_refused(bed: Bed) -> None:
     task, order = await bed.begin(bed.owner.deploy_commit(PACKED))
     await interrupt(task)
@@ -272,6 +275,7 @@ async def test_the_same_command_watches_again_and_another_is_refused(bed: Bed) -
     assert (await task).release == "d"
 
 
+@pytest.mark.slow
 async def test_a_catch_up_refuses_no_deploy(bed: Bed) -> None:
     await bed.open_other_order(OrderKind.CATCH_UP)
     task = asyncio.create_task(bed.owner.deploy_commit(PACKED))
@@ -280,18 +284,21 @@ async def test_a_catch_up_refuses_no_deploy(bed: Bed) -> None:
     assert (await task).release == "d"
 
 
+@pytest.mark.slow
 async def test_an_order_that_nobody_begins_is_no_success(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "BEGIN_S", 0.1)
     with pytest.raises(DeployOutcomeUnknown, match="no database node has begun"):
         await bed.owner.deploy_commit(PACKED)
 
 
+@pytest.mark.slow
 async def test_a_rollback_that_no_steward_begins_uses_ssh(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "BEGIN_S", 0.1)
     await bed.owner.rollback()
     assert bed.by_ssh == ["b"]
 
 
+@pytest.mark.slow
 async def test_after_silence_a_repeated_rollback_uses_ssh_and_names_its_release(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -307,6 +314,7 @@ async def test_after_silence_a_repeated_rollback_uses_ssh_and_names_its_release(
         await bed.owner.deploy_commit(PACKED)
 
 
+@pytest.mark.slow
 async def test_a_rollback_that_ended_unseen_is_not_followed_by_a_second_one(bed: Bed) -> None:
     task, _ = await bed.begin(bed.owner.rollback())
     await interrupt(task)
@@ -328,6 +336,7 @@ async def test_a_rollback_that_met_a_trial_does_not_go_beyond_it(bed: Bed) -> No
     await interrupt(task)
 
 
+@pytest.mark.slow
 async def test_ssh_follows_an_order_in_doubt_only_with_its_release(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "ACCEPT_S", 0.05)
     bed.faults = dict.fromkeys(NODES, lose_answers(lambda scope: scope["path"] == ORDERS_PATH))
@@ -341,6 +350,7 @@ async def test_ssh_follows_an_order_in_doubt_only_with_its_release(bed: Bed, mon
     assert bed.by_ssh == ["b"]
 
 
+@pytest.mark.slow
 async def test_ssh_replaces_a_silent_runner_but_hides_no_machine_that_was_left_out(bed: Bed) -> None:
     left_out = OrderError(MachineLeftOut.code, "fra does not answer")
     task, _ = await bed.begin(bed.owner.rollback())
@@ -364,6 +374,7 @@ async def test_one_node_without_the_app_means_ssh_for_the_owner_and_a_refusal_fo
     assert await bed.read_order() is None
 
 
+@pytest.mark.slow
 async def test_ci_packs_by_the_clusters_settings_and_goes_back_only_once(bed: Bed) -> None:
     packing = await bed.ci.fetch_packing_settings()
     assert packing.architecture == await bed.owner.fetch_architecture() == os.uname().machine
@@ -384,6 +395,7 @@ async def test_ci_packs_by_the_clusters_settings_and_goes_back_only_once(bed: Be
         await bed.ci.rollback()
 
 
+@pytest.mark.slow
 async def test_the_owner_and_ci_choose_a_kept_release_and_a_repetition_goes_no_further(bed: Bed) -> None:
     for orders in (bed.ci, bed.ci, bed.owner):
         task, order = await bed.begin(orders.rollback("a"))
@@ -398,6 +410,7 @@ async def test_the_owner_and_ci_choose_a_kept_release_and_a_repetition_goes_no_f
     assert bed.by_ssh == ["chosen a"]
 
 
+@pytest.mark.slow
 async def test_a_chosen_release_survives_an_open_deploy_and_a_silent_runner_but_a_typo_stops_nothing(bed: Bed) -> None:
     await bed.open_other_order(OrderKind.ROLLBACK)
     with pytest.raises(DeployBusy, match="the rollback to x"):
@@ -428,6 +441,7 @@ def test_a_deploy_joins_an_open_one_only_if_the_archive_is_the_same() -> None:
     assert not client.is_same_order(replace(request, id="2", digest="1" * 64), request)
 
 
+@pytest.mark.slow
 async def test_only_the_owner_s_rollback_ends_a_deploy_and_a_repetition_goes_no_further(bed: Bed) -> None:
     await bed.open_other_order(OrderKind.DEPLOY)
     with pytest.raises(DeployBusy):

@@ -134,7 +134,7 @@ async def bed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         await stop(task)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("machine", ["web", "fra"])
 async def test_steps_and_results_arrive_whole(bed: Bed, machine: str) -> None:
     bed.start_runner(machine)
@@ -147,6 +147,7 @@ async def test_steps_and_results_arrive_whole(bed: Bed, machine: str) -> None:
     assert result == RemoteCommandResult(3, large.decode("latin-1"), "x" * 200_000)
 
 
+@pytest.mark.slow
 async def test_a_step_passes_one_that_outlasts_the_limit_of_silence(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relay, "SILENT_S", 1.5)
     monkeypatch.setattr(serve, "_WAIT_S", 0.05)
@@ -182,6 +183,7 @@ async def test_lost_answers_neither_lose_nor_repeat_a_step(bed: Bed, monkeypatch
     assert bed.started == ["once"]
 
 
+@pytest.mark.slow
 async def test_the_api_stops_at_once_and_a_step_outlives_that(bed: Bed) -> None:
     bed.start_runner()
     async with open_relay(bed.config, "ams") as opened:
@@ -196,6 +198,7 @@ async def test_the_api_stops_at_once_and_a_step_outlives_that(bed: Bed) -> None:
     assert bed.started == ["once"]
 
 
+@pytest.mark.slow
 async def test_the_next_conductor_waits_for_the_step_of_a_dead_one(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(serve, "_WAIT_S", 0.05)
 
@@ -220,6 +223,7 @@ async def test_the_next_conductor_waits_for_the_step_of_a_dead_one(bed: Bed, mon
     await asyncio.wait_for(runner, WAIT_S)
 
 
+@pytest.mark.slow
 async def test_a_silent_runner_is_unreachable(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     runner = bed.start_runner()
     async with open_relay(bed.config, "ams") as opened:
@@ -243,6 +247,7 @@ async def test_a_new_runner_does_not_repeat_a_step(bed: Bed, monkeypatch: pytest
     assert bed.started == ["once"]
 
 
+@pytest.mark.slow
 async def test_too_much_output_is_refused(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relay, "MOST_OUTPUT_BYTES", 100)
     bed.start_runner()
@@ -267,6 +272,7 @@ async def test_a_machine_gets_only_its_own_calls(bed: Bed, monkeypatch: pytest.M
     assert (await call).body == b""
 
 
+@pytest.mark.slow
 async def test_other_certificates_are_neither_conductor_nor_runner(bed: Bed) -> None:
     for holder in ("web", "pooler", "wit", "operator"):
         assert (await bed.ask(holder, paths.CALL_PATH.format(machine="web"), b"step")).status == 403
@@ -281,6 +287,7 @@ async def test_a_proxy_is_not_its_machines_runner(bed: Bed, holder: str, token_o
     assert (await bed.ask(holder, paths.REPLY_PATH.format(call="0"), b"forged", token_of)).status == 403
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("certificate", ["postgres", "wit", "replaced"])
 async def test_both_ends_refuse_another_server(bed: Bed, certificate: str, monkeypatch: pytest.MonkeyPatch) -> None:
     (bed.home / REVOKED).write_text(render_serials([read_certificate(bed.home / "replaced/node.crt").serial_number]))
@@ -298,6 +305,7 @@ async def test_both_ends_refuse_another_server(bed: Bed, certificate: str, monke
             await opened.connect("web")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("machine", "holder"), [("web", "web"), ("ams", "pooler")])
 async def test_the_proxy_asks_for_the_runner_while_a_call_waits(bed: Bed, machine: str, holder: str) -> None:
     wanted = bed.home / "runner.wanted"
@@ -315,6 +323,7 @@ async def test_the_proxy_asks_for_the_runner_while_a_call_waits(bed: Bed, machin
     assert wanted.read_bytes() == b""
 
 
+@pytest.mark.slow
 async def test_a_new_order_asks_for_the_runner_once_before_any_call(bed: Bed) -> None:
     wanted = bed.home / "runner.wanted"
     bed.start(RunnerWaker(lambda: bed.config, bed.home / "web", "client", wanted).run())

@@ -142,6 +142,7 @@ def bed(kind: str, tmp_path: Path) -> Iterator[Bed]:
     loop.close()
 
 
+@pytest.mark.slow
 @on_every_provider
 def test_preflight_passes_while_two_nodes_write_at_once(bed: Bed) -> None:
     before = bed.listed()
@@ -162,6 +163,7 @@ def test_preflight_passes_while_two_nodes_write_at_once(bed: Bed) -> None:
     assert bed.loop.time() < preflight_facts.WITHIN_S / 2, "the trials at the real names need time too"
 
 
+@pytest.mark.slow
 @on_every_provider
 def test_a_dead_address_leaves_dns_without_a_failure(bed: Bed) -> None:
     async def fail_over() -> Any:
@@ -176,6 +178,7 @@ def test_a_dead_address_leaves_dns_without_a_failure(bed: Bed) -> None:
     assert {(SHOP, AMS), (SHOP, FRA)} & bed.listed() == {(SHOP, FRA)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["hetzner"])
 def test_a_slow_change_delays_no_other_duty_and_keeps_its_own(bed: Bed) -> None:
     starts_s = []
@@ -198,6 +201,7 @@ def test_a_slow_change_delays_no_other_duty_and_keeps_its_own(bed: Bed) -> None:
     assert (SHOP, AMS) not in bed.listed()
 
 
+@pytest.mark.slow
 @on_every_provider
 def test_the_authority_finds_both_records_of_a_wildcard(bed: Bed) -> None:
     before = bed.listed()
@@ -210,6 +214,7 @@ def test_the_authority_finds_both_records_of_a_wildcard(bed: Bed) -> None:
     assert bed.listed() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["hetzner"])
 def test_two_actions_fit_into_one_change_and_an_endless_one_ends(bed: Bed) -> None:
     before = DnsRecordSet(SHOP, "A", (AMS, FRA))

@@ -64,6 +64,7 @@ def repo(tmp_path: Path) -> Path:
     return home
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -104,6 +105,7 @@ def test_one_installation_serves_every_worktree(repo: Path, tmp_path: Path) -> N
         assert commit(where).returncode == 0
 
 
+@pytest.mark.slow
 def test_without_the_tools_only_a_commit_that_needs_them_is_refused(repo: Path) -> None:
     succeed(repo, "./dev", "hook")
     (repo / ".venv").unlink()
@@ -115,6 +117,7 @@ def test_without_the_tools_only_a_commit_that_needs_them_is_refused(repo: Path) 
     assert "ruff is not installed" in refused.stdout
 
 
+@pytest.mark.slow
 def test_the_hook_can_be_installed_twice_and_removed(repo: Path) -> None:
     for words in ((), (), ("--remove",), ("--remove",)):
         succeed(repo, "./dev", "hook", *words)
@@ -137,6 +140,7 @@ def test_a_hook_of_the_user_is_kept_and_the_printed_line_works_in_it(repo: Path)
     assert "F401" in commit(repo).stdout
 
 
+@pytest.mark.slow
 def test_nothing_is_installed_while_git_looks_for_hooks_elsewhere(repo: Path) -> None:
     succeed(repo, "git", "config", "core.hooksPath", "shared")
     refused = run(repo, "./dev", "hook")
@@ -146,6 +150,7 @@ def test_nothing_is_installed_while_git_looks_for_hooks_elsewhere(repo: Path) ->
     assert not (repo / ".git/hooks/pre-commit").exists()
 
 
+@pytest.mark.slow
 def test_an_unknown_argument_installs_nothing(repo: Path) -> None:
     refused = run(repo, "./dev", "hook", "--delete")
     assert refused.returncode == 1

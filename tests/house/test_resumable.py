@@ -84,6 +84,7 @@ def suite(tmp_path: Path) -> Suite:
     return Suite(root)
 
 
+@pytest.mark.slow
 def test_it_continues_after_a_power_cut_and_a_failure_stays(suite: Suite) -> None:
     suite.commit(a="pass", b="assert not is_first", c=POWER_CUT, d="pass")
     suite.run()

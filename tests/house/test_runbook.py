@@ -96,6 +96,7 @@ def test_in_a_terminal_each_link_says_where_it_leads(path: Path) -> None:
         assert read_runbook_page(name) == (RUNBOOK / f"{name}.md").read_text()
 
 
+@pytest.mark.slow
 def test_each_code_is_explained_by_a_program_that_has_just_started() -> None:
     """It needs a new process: in this one, other tests have imported all modules with errors."""
     codes = [error.code for error in known_errors()]

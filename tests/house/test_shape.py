@@ -56,7 +56,8 @@ RUST_LINES = 600
 TEST_LINES = 600
 VAGUE_NAMES = {"utils", "util", "common", "helpers", "helper", "types", "misc"}
 # Spelled so that this file does not find itself.
-LEFTOVERS = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|X" + r"XX|HA" + r"CK)\b")
+LEFTOVER_WORDS = ("TO" + "DO", "FIX" + "ME", "X" + "XX", "HA" + "CK")
+LEFTOVERS = re.compile(rf"\b({'|'.join(LEFTOVER_WORDS)})\b")
 
 
 SOURCES = tracked("*.py")
@@ -161,7 +162,9 @@ def test_nothing_is_put_off_in_a_comment() -> None:
     put_off = [
         f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
         for path in [*SOURCES, *tracked("*.rs", "*.md", "*.toml", "dev", ".ci/*")]
-        for number, line in enumerate(path.read_text().splitlines(), 1)
+        for text in [path.read_text()]
+        if any(word in text for word in LEFTOVER_WORDS)
+        for number, line in enumerate(text.splitlines(), 1)
         if LEFTOVERS.search(line)
     ]
     assert put_off == []

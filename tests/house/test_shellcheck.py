@@ -108,6 +108,7 @@ def is_excused(finding: ShellFinding, code: str, part: str) -> bool:
     return finding.code == code and part in finding.line
 
 
+@pytest.mark.slow
 def test_shellcheck_finds_nothing_in_the_rendered_scripts(scripts: list[str], tmp_path: Path) -> None:
     findings = run_shellcheck(scripts, tmp_path)
     real = [each for each in findings if not any(is_excused(each, code, part) for code, part, _ in FALSE_FINDINGS)]
@@ -146,6 +147,7 @@ def test_a_mistake_is_found_wherever_a_script_is_wrapped(tmp_path: Path) -> None
     assert unquoted == {"rm $plain", "rm $inner", "rm $sandboxed", 'echo "100%"; rm $unit', "rm $written"}
 
 
+@pytest.mark.slow
 def test_shellcheck_finds_nothing_in_the_script_files() -> None:
     files = [ROOT / "dev", *ROOT.glob(".ci/*"), ROOT / "tests/integration/proxy/drivers/missing"]
     files += [path for folder in ("flightmode", "requirements", "tests") for path in (ROOT / folder).rglob("*.sh")]

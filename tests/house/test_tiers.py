@@ -201,6 +201,7 @@ def test_recording_sums_up_files_and_forgets_removed_ones() -> None:
     assert durations.updated(old, ran, ROOT) == {CORE: {"dev": 3}, STORY: {"LICENSE": 7}}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("body", "status", "last_line"),
     [
@@ -222,6 +223,7 @@ def test_a_run_succeeds_only_if_every_part_passed_tests(
     assert capsys.readouterr().out.splitlines()[-1] == last_line
 
 
+@pytest.mark.slow
 def test_a_report_names_a_test_as_pytest_selects_it(tmp_path: Path) -> None:
     file = tmp_path / "test_shop.py"
     file.write_text("def test_alone(): pass\nclass TestShop:\n    def test_it(self): pass\n")
@@ -230,6 +232,7 @@ def test_a_report_names_a_test_as_pytest_selects_it(tmp_path: Path) -> None:
     assert [each.name for each in durations.outcomes_in(tmp_path / "shop.xml")] == ["test_alone", "TestShop::test_it"]
 
 
+@pytest.mark.slow
 def test_a_failure_beside_another_part_fails_the_run(tmp_path: Path) -> None:
     parts = []
     for name, is_filler in (("main", False), ("filler", True)):
@@ -240,6 +243,7 @@ def test_a_failure_beside_another_part_fails_the_run(tmp_path: Path) -> None:
     assert runner.run(parts, ["-p", "no:cacheprovider"], reports=tmp_path) == 1
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("needs_every_file", [False, True])
 def test_a_file_whose_tests_were_all_skipped_is_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], needs_every_file: bool

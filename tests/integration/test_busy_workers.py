@@ -16,7 +16,7 @@ from flightmode.store import codec
 from tests.integration.stalled_workers_setup import CELERY, Machine, run_machine
 from tests.wait import WAIT_S, until_blocking
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture

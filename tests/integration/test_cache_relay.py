@@ -103,6 +103,7 @@ def test_a_client_gets_the_same_bytes_as_from_the_server(cache: RelayedCache, na
     assert replies[1] == replies[0]
 
 
+@pytest.mark.slow
 def test_large_values_long_pipelines_and_typed_lines_pass(cache: RelayedCache) -> None:
     value = bytes(range(256)) * 8192
     with cache.connect() as client, client.pipeline(transaction=False) as pipeline:
@@ -280,6 +281,7 @@ def fill_queue(client: redis.Redis, command: str = "LPUSH q") -> int:
             return count
 
 
+@pytest.mark.slow
 def test_a_backlog_is_refused_only_with_the_alarm_and_leaves_room_for_the_workers(cache: RelayedCache) -> None:
     with cache.connect() as client:
         count = fill_queue(client)
@@ -307,6 +309,7 @@ def test_other_ways_to_add_a_task_leave_room_too(cache: RelayedCache, command: s
     assert names.FULL_ABOVE < (memory["used_memory"] - memory["mem_not_counted_for_evict"]) / memory["maxmemory"] < 0.97
 
 
+@pytest.mark.slow
 def test_a_worker_can_retry_a_task_while_new_ones_are_refused(cache: RelayedCache, cgroups: LabCgroups) -> None:
     if cgroups.root is None:
         pytest.skip("needs the right to create cgroups")
@@ -340,6 +343,7 @@ def test_a_worker_can_still_retry_after_a_deploy_has_moved_it(cache: RelayedCach
         assert worker.communicate("LPUSH retries task\n", WAIT_S)[0] == "1\n"
 
 
+@pytest.mark.slow
 def test_no_task_is_handed_out_while_its_worker_could_not_record_it(cache: RelayedCache) -> None:
     primary = cache.connect_directly("ams")
     with cache.connect() as client:

@@ -165,6 +165,7 @@ def free_space(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return usage
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_reserve", [True, False], ids=["with a reserve", "the reserve can't be made"])
 async def test_a_stop_ends_only_older_writers_and_never_outlives_its_cause(
     machine: Machine, free_space: SimpleNamespace, has_reserve: bool
@@ -217,6 +218,7 @@ async def test_a_data_directory_that_is_a_link_to_another_disk_gets_no_reserve(m
     assert not reserve_path(data_dir).exists()
 
 
+@pytest.mark.slow
 async def test_a_running_server_of_an_older_release_gets_the_include_without_a_restart(machine: Machine) -> None:
     node = await machine.primary()
     conf = node.config.data_dir / CONF
@@ -238,6 +240,7 @@ async def find_largest_table(node: Node) -> tuple[TableFiles, int]:
     return table, sum(by_database[database][file_node] for file_node in table.file_nodes)
 
 
+@pytest.mark.slow
 async def test_a_table_with_any_name_is_found_with_all_its_parts_and_its_command_empties_it(machine: Machine) -> None:
     node = await machine.primary()
     database = "shop's `x` $(y)?a=b/%"
@@ -270,6 +273,7 @@ async def test_a_table_with_any_name_is_found_with_all_its_parts_and_its_command
         assert await (await link.execute(f"SELECT count(*) FROM {table}".encode())).fetchall() == [(0,)]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "obstacle",
     [
@@ -287,6 +291,7 @@ async def test_no_truncate_is_printed_that_would_fail_or_run_a_users_code(machin
     assert (files.name, files.truncate_command) == ("public.events in database postgres", "")
 
 
+@pytest.mark.slow
 async def test_the_command_spares_the_tables_that_inherit_from_the_named_one(machine: Machine) -> None:
     node = await machine.primary()
     heir = "CREATE TABLE orders () INHERITS (events); INSERT INTO orders DEFAULT VALUES"
@@ -298,6 +303,7 @@ async def test_the_command_spares_the_tables_that_inherit_from_the_named_one(mac
     assert await node.sql("SELECT tableoid::regclass::text FROM events") == [("orders",)]
 
 
+@pytest.mark.slow
 async def test_a_disk_that_other_files_have_filled_gets_no_command_for_the_largest_table(
     machine: Machine, free_space: SimpleNamespace
 ) -> None:

@@ -33,7 +33,7 @@ async def stream_body() -> AsyncIterator[bytes]:
     yield b"of unknown length"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("app_threads", [0, 4])
 async def test_each_answer_counts_once_for_its_machine(tmp_path: Path, app_threads: int) -> None:
     site = {"static": ("/static/",), "has_access_log": False, "timeout_s": 1.0, "app_threads": app_threads}
@@ -68,6 +68,7 @@ async def test_each_answer_counts_once_for_its_machine(tmp_path: Path, app_threa
         assert await count_answers(bed, one) == expected
 
 
+@pytest.mark.slow
 async def test_clients_are_told_apart_across_a_reload_and_a_restart(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 1, trusted_proxies=("127.0.0.0/8",)) as bed:
         (one,) = bed.apps
@@ -93,6 +94,7 @@ async def test_clients_are_told_apart_across_a_reload_and_a_restart(tmp_path: Pa
         assert await count_answers(bed, one) == {f"{one} good": 1}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("method", ["GET", "POST"])
 async def test_a_good_answer_counts_for_each_duration_that_it_has_reached(tmp_path: Path, method: str) -> None:
     async with bed_of(tmp_path, 1) as bed:

@@ -177,6 +177,7 @@ def test_only_the_user_makes_cloudflare_trusted(entry: dict[str, Any], is_truste
     assert list_own_proxies(config) == [], "the application's port stays closed"
 
 
+@pytest.mark.slow
 async def test_a_public_url_that_no_customer_can_use_fails(tmp_path: Path, networks: tuple[str, ...]) -> None:
     async with front_of(tmp_path, trusted_proxies=networks) as front:
         assert fails(await front.problems(domains=("new.example.test",), ttl_s=60), "has no addresses in DNS yet")
@@ -194,6 +195,7 @@ async def test_a_public_url_that_no_customer_can_use_fails(tmp_path: Path, netwo
             assert fails(await front.problems(), "answers HTTP 50")
 
 
+@pytest.mark.slow
 async def test_a_public_url_that_was_not_seen_to_work_fails(tmp_path: Path, networks: tuple[str, ...]) -> None:
     async with front_of(tmp_path, trusted_proxies=networks) as front:
         assert fails(await front.problems(), "got no response")
@@ -208,6 +210,7 @@ async def test_a_public_url_that_was_not_seen_to_work_fails(tmp_path: Path, netw
             assert fails(await front.problems(knows_root=False), "does not trust the certificate")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_health_page", [True, False])
 async def test_a_name_that_leads_to_another_server_fails(
     tmp_path: Path, networks: tuple[str, ...], has_health_page: bool
@@ -221,6 +224,7 @@ async def test_a_name_that_leads_to_another_server_fails(
                 assert await front.problems() == ""
 
 
+@pytest.mark.slow
 async def test_a_redirect_is_followed_to_the_address_of_the_next_name(tmp_path: Path) -> None:
     """The CDN redirects every request, so asking it for the second name too would show a loop."""
     async with front_of(tmp_path, trusted_proxies=("127.0.0.0/8",), domains=(DOMAIN, DIRECT)) as front:
@@ -230,6 +234,7 @@ async def test_a_redirect_is_followed_to_the_address_of_the_next_name(tmp_path: 
             assert fails(await front.problems(), f"https://{DOMAIN}:")
 
 
+@pytest.mark.slow
 async def test_slow_dns_takes_none_of_a_request_s_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where a network drops queries to the zone's servers, each lookup takes the whole limit before it falls back."""
     async with front_of(tmp_path, trusted_proxies=("127.0.0.0/8",), domains=(DOMAIN, DIRECT)) as front:
@@ -243,6 +248,7 @@ async def test_slow_dns_takes_none_of_a_request_s_time(tmp_path: Path, monkeypat
             assert fails(await front.problems(), f"it redirects to {DIRECT}, which does not resolve")
 
 
+@pytest.mark.slow
 async def test_without_a_health_page_the_application_must_serve_each_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -293,6 +299,7 @@ async def list_failures(monkeypatch: pytest.MonkeyPatch, published: tuple[str, .
     return [problem.text for problem in await PublicUrlCheck(site, Dns(), {}).list_problems() if problem.is_failure]
 
 
+@pytest.mark.slow
 async def test_each_address_of_the_customers_names_is_fetched(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fetch(_check: PublicUrlCheck, _client: object, url: URL, address: str) -> _Answer | Exception:
         works = url.host == DOMAIN and address == "127.0.0.1"
@@ -304,6 +311,7 @@ async def test_each_address_of_the_customers_names_is_fetched(monkeypatch: pytes
     assert await list_failures(monkeypatch, ("127.0.0.1",), domains=(DOMAIN, DIRECT), staging_domain=DIRECT) == []
 
 
+@pytest.mark.slow
 async def test_a_site_that_works_only_gets_advice(tmp_path: Path, networks: tuple[str, ...]) -> None:
     async with front_of(tmp_path, trusted_proxies=networks) as front:
         with front.cdn("strict"):
@@ -311,6 +319,7 @@ async def test_a_site_that_works_only_gets_advice(tmp_path: Path, networks: tupl
             assert warns(await front.problems(monitored=("blog.example.org",)), "Add your site to [websites]")
 
 
+@pytest.mark.slow
 async def test_a_good_answer_hides_no_bad_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with front_of(tmp_path, trusted_proxies=("127.0.0.0/8",)) as front:
 
@@ -336,6 +345,7 @@ async def test_a_good_answer_hides_no_bad_one(tmp_path: Path, monkeypatch: pytes
         assert await judge(OSError(), [front.address, "::1"]) == ""
 
 
+@pytest.mark.slow
 async def test_a_monitored_website_shows_the_loop(tmp_path: Path) -> None:
     async with front_of(tmp_path) as front:
         resolver = aiohttp.ThreadedResolver()

@@ -12,6 +12,8 @@ from chaos.entries import DOMAIN
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import until
 
+pytestmark = pytest.mark.slow
+
 CAP = 5
 GREEDY, OTHER, CDN = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -128,7 +130,6 @@ async def test_one_client_gets_only_its_share_also_behind_a_proxy(tmp_path: Path
         await until(lambda: clients.ask(GREEDY), equals=200)
 
 
-@pytest.mark.slow
 async def test_the_streams_of_one_connection_count_too(tmp_path: Path) -> None:
     async with start_entry(tmp_path) as clients:
         words = ["curl", "-ksZ", "--http2", "--noproxy", "*", "--interface", GREEDY]
@@ -144,7 +145,6 @@ async def test_the_streams_of_one_connection_count_too(tmp_path: Path) -> None:
         assert sum(int(connects) for _, connects in lines) == 1
 
 
-@pytest.mark.slow
 async def test_a_cap_of_zero_is_none(tmp_path: Path) -> None:
     async with start_entry(tmp_path, 0) as clients:
         await clients.hold(GREEDY, CAP + 1)

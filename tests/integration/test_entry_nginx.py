@@ -90,6 +90,7 @@ async def check_repeats(bed: Bed, machine: str) -> None:
     assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")])
 
 
+@pytest.mark.slow
 async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 2, static=("/static/",), health_path="/static/health") as bed:
         for entry in bed.entries:
@@ -109,6 +110,7 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
         await until(step, "each 502 is counted once", holds=lambda report: report.failed == 12)
 
 
+@pytest.mark.slow
 async def test_files_are_compressed_unless_their_format_is(tmp_path: Path) -> None:
     plain = ("wasm", "js", "mjs", "css", "html", "json", "map", "xml", "svg", "ico", "ttf", "otf", "csv", "glb", "md")
     packed = ("png", "woff2", "zip", "mp4", "unknown")
@@ -124,6 +126,7 @@ async def test_files_are_compressed_unless_their_format_is(tmp_path: Path) -> No
         assert (await bed.ask("web1", "/static/file.wasm")).headers["Content-Type"] == "application/wasm"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_scheduler", [False, True])
 async def test_an_upload_over_http2_is_invited_and_ends_before_its_answer(tmp_path: Path, has_scheduler: bool) -> None:
     body = BODY[:500_000]

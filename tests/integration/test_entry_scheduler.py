@@ -130,6 +130,7 @@ async def test_a_deploys_hold_outlasts_the_restart_of_every_application(tmp_path
         assert (await bed.ask("web1")).status == 200
 
 
+@pytest.mark.slow
 async def test_a_deploys_pause_shows_the_maintenance_page_and_counts_the_running_requests(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         running = send(bed, "/wait")
@@ -141,6 +142,7 @@ async def test_a_deploys_pause_shows_the_maintenance_page_and_counts_the_running
         running.cancel()
 
 
+@pytest.mark.slow
 async def test_an_overdue_hold_shows_the_maintenance_page_and_keeps_its_waiting_requests(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         await change_hold(bed, "web1", "hold", "0.1")
@@ -204,6 +206,7 @@ async def test_a_small_write_starts_although_haproxy_has_closed_its_connection(t
         assert bed.apps["web1"].seen == [("POST", "/webhook")]
 
 
+@pytest.mark.slow
 async def test_an_asynchronous_server_sees_a_disconnect(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         request = send(bed, "/wait")
@@ -213,6 +216,7 @@ async def test_an_asynchronous_server_sees_a_disconnect(tmp_path: Path) -> None:
         await until_requests(bed, running=0, waiting=0)
 
 
+@pytest.mark.slow
 async def test_websockets_and_event_streams_hold_no_slot(tmp_path: Path) -> None:
     async with (
         start_site(tmp_path, app_threads=1) as bed,
@@ -226,6 +230,7 @@ async def test_websockets_and_event_streams_hold_no_slot(tmp_path: Path) -> None
         assert (await bed.ask("web1")).status == 200
 
 
+@pytest.mark.slow
 async def test_the_application_gets_any_target_as_it_was_sent(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         for target in ("//a/../b", "/a%2Fb?c=%zz", "/{a}|^[b]?{c}|^[d]\\", '/"a"?"b"', "/<a>?<b>", "/`a`", "/?"):
@@ -234,6 +239,7 @@ async def test_the_application_gets_any_target_as_it_was_sent(tmp_path: Path) ->
                 assert (await response.json())["path"] == url.raw_path_qs
 
 
+@pytest.mark.slow
 async def test_only_reads_reuse_a_connection_and_none_is_left_behind(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         app = bed.apps["web1"]
@@ -255,6 +261,7 @@ async def test_only_reads_reuse_a_connection_and_none_is_left_behind(tmp_path: P
         await until(list_states, "the kernel has forgotten the connections", within_s=30, equals=[])
 
 
+@pytest.mark.slow
 async def test_a_busy_connection_is_not_reused_for_long(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         app = bed.apps["web1"]
@@ -264,6 +271,7 @@ async def test_a_busy_connection_is_not_reused_for_long(tmp_path: Path) -> None:
                 await bed.ask("web1")
 
 
+@pytest.mark.slow
 async def test_no_request_fails_if_the_application_closes_a_connection_as_it_is_reused(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         app = bed.apps["web1"]
@@ -282,6 +290,7 @@ async def test_no_request_fails_if_the_application_closes_a_connection_as_it_is_
             assert await count_drops() == 1, "no more connections are reused"
 
 
+@pytest.mark.slow
 async def test_a_stalled_download_holds_a_bounded_buffer(tmp_path: Path) -> None:
     size = 64 * 1024 * 1024
     async with start_site(tmp_path) as bed:
@@ -302,6 +311,7 @@ async def test_a_stalled_download_holds_a_bounded_buffer(tmp_path: Path) -> None
             assert len(await download.read()) == size
 
 
+@pytest.mark.slow
 async def test_announced_trailers_reach_a_client_that_accepts_them(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         entry = bed.entries["web1"]
@@ -325,6 +335,7 @@ async def test_waiting_requests_go_to_the_other_machine_when_the_application_die
         assert len(bed.apps["web2"].seen) == 10
 
 
+@pytest.mark.slow
 async def test_a_request_that_has_waited_too_long_is_refused_and_never_runs(tmp_path: Path) -> None:
     async with start_site(tmp_path, timeout_s=1.0) as bed:
         await command(bed, "web1", "hold 15000")
@@ -335,6 +346,7 @@ async def test_a_request_that_has_waited_too_long_is_refused_and_never_runs(tmp_
         assert bed.apps["web1"].seen == []
 
 
+@pytest.mark.slow
 async def test_an_upgrade_ends_no_request_and_no_websocket(tmp_path: Path) -> None:
     async with start_site(tmp_path, app_threads=1) as bed:
         entry = bed.entries["web1"]
@@ -356,6 +368,7 @@ async def test_an_upgrade_ends_no_request_and_no_websocket(tmp_path: Path) -> No
         await until(lambda: has_ended(old_worker), "the old worker has left")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [signal.SIGKILL, pytest.param(signal.SIGSTOP, marks=pytest.mark.slow)], ids=str)
 async def test_requests_are_served_while_a_worker_is_replaced(tmp_path: Path, fault: signal.Signals) -> None:
     async with start_site(tmp_path) as bed:
@@ -371,6 +384,7 @@ async def test_requests_are_served_while_a_worker_is_replaced(tmp_path: Path, fa
         assert find_worker(bed) != worker
 
 
+@pytest.mark.slow
 async def test_requests_are_served_without_a_scheduler(tmp_path: Path) -> None:
     async with start_site(tmp_path) as bed:
         worker = find_worker(bed)

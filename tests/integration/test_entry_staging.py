@@ -19,7 +19,7 @@ from flightmode.parts.entry.haproxy.rules import stats
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 NAME = f"staging.{DOMAIN}"
 SITE = StagingSite(NAME, "web2", 18001, digest_password("sesame"))

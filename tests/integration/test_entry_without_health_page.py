@@ -14,11 +14,12 @@ from flightmode.parts.entry.state.rules.probe_streaks import UNCHECKED, ProbeRes
 from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import WAIT_S, until
 
+pytestmark = pytest.mark.slow
+
 PASSES, FAILS = ProbeResult(True), ProbeResult(False, "HTTP 503", True)
 Probe = Callable[[], Awaitable[ProbeResult | None]]
 
 
-@pytest.mark.slow
 async def test_a_page_that_fails_everywhere_takes_no_machine_out(tmp_path: Path) -> None:
     async with bed_of(tmp_path, 2, health_path="/home", has_health_page=False) as bed:
         probe = bed.entries.site.probe_path
@@ -70,7 +71,6 @@ async def test_a_new_haproxy_vouches_once_its_application_has_answered(tmp_path:
         await until(probe, "even a failing page counts", equals=PASSES)
 
 
-@pytest.mark.slow
 async def test_an_entry_believes_another_only_after_that_has_checked_its_application(tmp_path: Path) -> None:
     async with probed_bed(tmp_path, 2) as (bed, probe):
         await bed.apps["web1"].stop()
@@ -83,7 +83,6 @@ async def test_an_entry_believes_another_only_after_that_has_checked_its_applica
         await until(probe, "the other application counts", equals=PASSES)
 
 
-@pytest.mark.slow_but_first
 @pytest.mark.parametrize("hung", [("web2",), ("web3",), ("web2", "web3"), ()], ids="+".join)
 async def test_each_other_entry_vouches_for_itself(tmp_path: Path, hung: tuple[str, ...]) -> None:
     async with probed_bed(tmp_path, 3) as (bed, probe):
@@ -100,7 +99,6 @@ async def test_each_other_entry_vouches_for_itself(tmp_path: Path, hung: tuple[s
             assert await probe() == (UNCHECKED if other in hung else PASSES)
 
 
-@pytest.mark.slow
 async def test_an_application_stops_vouching_when_it_is_drained_or_dead(tmp_path: Path) -> None:
     async with probed_bed(tmp_path, 2) as (bed, probe):
         await asyncio.to_thread(bed.entries["web2"].stop)
@@ -141,7 +139,6 @@ async def test_a_connection_from_before_a_reload_passes(tmp_path: Path) -> None:
         assert (await bed.ask("web1", path)).status == 200
 
 
-@pytest.mark.slow
 async def test_a_page_that_is_slower_than_the_time_limit_of_requests_vouches(tmp_path: Path) -> None:
     async with probed_bed(tmp_path, 1, timeout_s=1.0) as (bed, probe):
         bed.apps["web1"].page_takes_s = 1.5

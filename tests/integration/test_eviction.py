@@ -124,6 +124,7 @@ async def test_clearing_a_cache_never_erases_a_queue(server: CacheServer, task: 
         assert (cache.dbsize(), queue.llen("celery")) == (0, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server", ['eviction = "volatile-ttl"'], indirect=True)
 async def test_a_volatile_policy_keeps_values_without_an_expiry(server: CacheServer) -> None:
     with server.connect() as cache:
@@ -146,6 +147,7 @@ def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
         assert 0.6 * before < cache.dbsize() < 0.8 * before
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("database", "pages", "advice"),
     [
@@ -185,6 +187,7 @@ async def test_values_that_are_in_use_stay(server: CacheServer) -> None:
         assert cache.exists(*used) == len(used)
 
 
+@pytest.mark.slow
 def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -> None:
     with server.connect() as cache, server.connect(account=NODE) as admin:
         cache.eval("for number = 1, 2000 do redis.call('HSET', 'rq:job:' .. number, 'data', 'x') end", 0)
@@ -200,6 +203,7 @@ def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -> None
         assert found >= 9
 
 
+@pytest.mark.slow
 async def test_the_evictor_comes_back_after_its_connections_are_cut(server: CacheServer) -> None:
     with server.connect() as cache, server.connect(account=NODE) as admin, run_evictor(server):
         await until(lambda: sum(each["cmd"] == "eval" for each in admin.client_list()), "it works", equals=2)

@@ -216,6 +216,7 @@ async def test_postgres_starts_again_after_a_stop(node: Node) -> None:
         await until(node.empty, "nothing is left")
 
 
+@pytest.mark.slow
 async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: Node) -> None:
     """So logrotate can copy and truncate the log without signalling any process."""
     await node.start()
@@ -281,6 +282,7 @@ async def test_two_starts_at_once_make_one_postmaster(node: Node) -> None:
     assert len(psutil.Process(node.fence.pid).children()) == 1
 
 
+@pytest.mark.slow
 async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: Node) -> None:
     script = (
         "import asyncio, sys; from pathlib import Path;"
@@ -519,7 +521,7 @@ async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node:
     assert deadline_s <= gone_s < deadline_s + 0.3
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("linked", [False, True])
 async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(node: Node, linked: bool) -> None:
     if linked:

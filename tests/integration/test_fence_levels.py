@@ -275,6 +275,7 @@ def dog(tmp_path: Path) -> Iterator[PretendedDog]:
     dog.close()
 
 
+@pytest.mark.slow
 async def test_the_watchdog_is_petted_except_while_something_lives_that_should_not(
     dog: PretendedDog, tmp_path: Path
 ) -> None:
@@ -311,6 +312,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
         assert dog.said().endswith(b"V")
 
 
+@pytest.mark.slow
 async def test_a_fence_that_is_killed_leaves_the_watchdog_armed(dog: PretendedDog, tmp_path: Path) -> None:
     async with FenceProcess("--watchdog", str(tmp_path / "watchdog")) as fence:
         await dog.until_petted()
@@ -419,6 +421,7 @@ def shim(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return built
 
 
+@pytest.mark.slow
 @also_timed(1.0)
 async def test_when_the_clocks_move_apart_a_deadline_is_earlier_by_as_much(
     shim: Path, tmp_path: Path, limit_s: float
@@ -476,6 +479,7 @@ async def test_what_a_caller_has_given_up_is_not_carried_out(tmp_path: Path) -> 
         assert (view.term, view.lifted) == (3, False)
 
 
+@pytest.mark.slow
 async def test_a_listener_that_does_not_read_is_dropped_and_holds_up_nobody() -> None:
     async with FenceProcess() as fence:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as lazy:
@@ -491,6 +495,7 @@ async def test_a_listener_that_does_not_read_is_dropped_and_holds_up_nobody() ->
             await until(dropped, "the lazy one is dropped")
 
 
+@pytest.mark.slow
 async def test_many_calls_leave_no_descriptor_behind() -> None:
     async with FenceProcess() as fence:
         process = psutil.Process(fence.pid)

@@ -23,7 +23,7 @@ from tests.integration.client_sessions_setup import clients_of
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def test_only_the_session_that_is_still_in_the_way_is_signalled(machine: Machine) -> None:
@@ -67,7 +67,6 @@ async def test_only_the_session_that_is_still_in_the_way_is_signalled(machine: M
         await job
 
 
-@pytest.mark.slow
 async def test_a_pool_remedy_signals_only_a_session_that_still_only_reads(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,7 +123,6 @@ async def test_a_pool_remedy_signals_only_a_session_that_still_only_reads(
         await asyncio.gather(*tasks.values(), return_exceptions=True)
 
 
-@pytest.mark.slow
 async def test_statements_that_differ_only_after_the_cut_are_told_apart(machine: Machine) -> None:
     node = await machine.primary(parameters=(*SMALL, ("compute_query_id", "on")))
     await node.sql("CREATE TABLE orders AS SELECT 1 AS id")
@@ -139,7 +137,6 @@ async def test_statements_that_differ_only_after_the_cut_are_told_apart(machine:
         assert shapes[pids[0]] == shapes[pids[1]] != shapes[pids[2]]
 
 
-@pytest.mark.slow
 async def test_a_leaked_transaction_that_has_failed_is_ended_unless_a_savepoint_keeps_a_write(machine: Machine) -> None:
     node = await machine.primary()
     async with clients_of(node) as clients:
@@ -155,7 +152,6 @@ async def test_a_leaked_transaction_that_has_failed_is_ended_unless_a_savepoint_
         assert outcomes == [RemedyOutcome.DONE, RemedyOutcome.NEEDLESS]
 
 
-@pytest.mark.slow
 async def test_a_standby_is_left_alone_and_a_full_server_is_still_seen(machine: Machine) -> None:
     node = await machine.primary()
     async with clients_of(await machine.standby("fra", of=node)) as clients:
@@ -169,7 +165,6 @@ async def test_a_standby_is_left_alone_and_a_full_server_is_still_seen(machine: 
         assert cause.what.startswith("PostgreSQL's 27 connections are used up: postgres from this")
 
 
-@pytest.mark.slow
 async def test_the_oldest_transaction_is_named_and_not_the_snapshots_that_it_holds(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -197,7 +192,6 @@ async def run_out_of_ids(node: Node) -> None:
     await node.start(PostgresRole.PRIMARY)
 
 
-@pytest.mark.slow
 async def test_a_vacuum_brings_writes_back_once_nothing_holds_it(machine: Machine) -> None:
     # Autovacuum would cure so small a server by itself, so it sleeps until template0's turn.
     settings = (*SMALL, ("wal_level", "logical"), ("autovacuum_naptime", "1000000"))

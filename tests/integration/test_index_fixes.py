@@ -37,6 +37,7 @@ def test_each_major_has_a_fix_from_its_own_minor_on() -> None:
     assert has == [150013, 160009, 170005, 180000]
 
 
+@pytest.mark.slow
 async def test_a_new_fix_names_its_older_indexes_until_each_is_rebuilt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

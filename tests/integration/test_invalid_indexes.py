@@ -17,7 +17,7 @@ from tests.integration.postgres_server import Machine, Node
 from tests.integration.runbook_statements import Link, connected, follow
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SCHEMA = """
 CREATE TABLE orders (number int, note text); INSERT INTO orders VALUES (1), (1);

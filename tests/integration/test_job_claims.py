@@ -24,7 +24,7 @@ from flightmode.store import codec
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 JOB = ScheduledJob("mail", "0 0 1 1 *", "send")
 START = DueJobRun("mail", 60, 1, math.inf, math.inf)
@@ -41,7 +41,6 @@ async def with_jobs(machine: Machine, job: ScheduledJob) -> tuple[Node, JobsData
     return node, database
 
 
-@pytest.mark.slow
 async def test_the_superuser_stays_out_of_a_database_that_another_role_made_first(
     machine: Machine,
 ) -> None:
@@ -137,7 +136,6 @@ async def _upkeep(database: JobsDatabase) -> None:
     assert (again.since_wall_s > first.since_wall_s, again.runs) == (True, first.runs)
 
 
-@pytest.mark.slow
 async def test_no_job_is_missed_before_the_first_release(machine: Machine) -> None:
     job = replace(JOB, schedule="* * * * *")
     _, database = await with_jobs(machine, job)
@@ -177,7 +175,6 @@ async def _not_replicated(node: Node, claims: PostgresJobClaims) -> None:
         await renewing
 
 
-@pytest.mark.slow
 async def test_a_run_outlives_its_runner(machine: Machine, tmp_path: Path) -> None:
     command = "touch began; until [ -e go ]; do sleep 0.05; done; echo sent"
     job = ScheduledJob("mail", "*/10 * * * * *", command)

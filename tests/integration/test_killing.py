@@ -5,7 +5,7 @@ import pytest
 from flightmode.demo.lab.kill_processes import kill_until_none, shared_memory_files
 from tests.integration.postgres_server import Machine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def test_a_killed_server_leaves_no_shared_memory(machine: Machine) -> None:

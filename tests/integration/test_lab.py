@@ -153,6 +153,7 @@ async def test_the_programs_of_a_kept_lab_outlive_its_exit(make: type[LoopbackLa
         await echo.wait()
 
 
+@pytest.mark.slow
 @labs
 async def test_two_labs_live_side_by_side(make: type[LoopbackLab]) -> None:
     async with make(["ams"]) as one, make(["ams"]) as other:
@@ -275,6 +276,7 @@ def test_a_sweep_removes_what_a_killed_run_left(make: type[LoopbackLab]) -> None
     assert namespaces_of(scratch.name.split("-")[1]) == []
 
 
+@pytest.mark.slow
 @labs
 def test_a_sweep_leaves_a_kept_run_until_it_is_asked_for(make: type[LoopbackLab]) -> None:
     scratch, pid = abandon(make, "kept")
@@ -286,6 +288,7 @@ def test_a_sweep_leaves_a_kept_run_until_it_is_asked_for(make: type[LoopbackLab]
     assert mine not in list_records()
 
 
+@pytest.mark.slow
 @labs
 def test_one_kept_run_is_removed_by_its_name_and_no_other(make: type[LoopbackLab]) -> None:
     (scratch, pid), (other_scratch, other) = abandon(make, "kept"), abandon(make, "kept")

@@ -11,10 +11,9 @@ from flightmode.model.postgres.postgres_state import PostgresRunState
 from tests.integration.postgres_server import Machine
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
-@pytest.mark.slow
 async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", of=ams)

@@ -7,7 +7,7 @@ import pytest
 from flightmode.postgres.sql.login import connect
 from tests.integration.postgres_server import Machine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 DOCUMENTS = r"SELECT to_json(E'caf\xe9'::text), to_jsonb('café'::text), ARRAY['[1]'::json]"
 

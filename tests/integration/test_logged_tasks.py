@@ -20,6 +20,7 @@ JOURNALD = "/lib/systemd/systemd-journald"
 pytestmark = [
     pytest.mark.timeout(120),
     pytest.mark.skipif(os.geteuid() != 0 or not shutil.which(JOURNALD), reason="needs root and journald"),
+    pytest.mark.slow,
 ]
 
 SHOP = """import os, celery, redis, rq

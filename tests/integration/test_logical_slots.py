@@ -14,7 +14,7 @@ from flightmode.postgres.wal.sync_standby_logical_slots import LogicalSlots, Mir
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 LOGICAL = (*(each for each in SMALL if each[0] != "wal_level"), ("wal_level", "logical"))
 CHANGES = "SELECT data FROM pg_logical_slot_get_changes(%s, NULL, NULL) WHERE data ~ 'INSERT'"
@@ -62,7 +62,6 @@ async def until_kept(node: Node, leader: str = "ams") -> None:
     await until(lambda: kept(node, leader), "the slot is kept")
 
 
-@pytest.mark.slow
 async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine) -> None:
     ams, fra = await pair(machine)
     await until_kept(fra)
@@ -80,7 +79,6 @@ async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine
     assert [text.rpartition(":")[2] for text in told] == ["3", "4"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("machine", ["19"], indirect=True)
 async def test_a_slot_that_has_raised_the_wal_level_by_itself_survives_a_failover(machine: Machine) -> None:
     ams = await machine.primary()
@@ -107,7 +105,6 @@ async def test_a_slot_that_has_raised_the_wal_level_by_itself_survives_a_failove
     assert [text.rpartition(":")[2] for (text,) in await fra.sql(CHANGES, "shop")] == ["1", "2"]
 
 
-@pytest.mark.slow
 async def test_the_old_primary_keeps_no_slot_that_the_new_one_lacks(machine: Machine) -> None:
     ams, fra = await pair(machine)
     assert [slot.name for slot in await LogicalSlots(ams.config).read_leader_slots()] == ["shop"]
@@ -123,7 +120,6 @@ async def test_the_old_primary_keeps_no_slot_that_the_new_one_lacks(machine: Mac
     assert await ams.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'shop'") == [(0,)]
 
 
-@pytest.mark.slow
 async def test_a_slot_of_later_is_kept_as_soon_as_that_is_possible(machine: Machine) -> None:
     """From PostgreSQL 16 on, the standby creates the slot. Before, its next start copies it."""
     ams, fra = await pair(machine)
@@ -191,7 +187,6 @@ async def test_a_copy_that_is_ahead_of_its_consumer_does_not_survive(machine: Ma
     assert await fra.sql(everything) == [(slot.name,) for slot in left]
 
 
-@pytest.mark.slow
 async def test_a_forced_promotion_drops_a_copy_beyond_the_end_of_its_wal(machine: Machine) -> None:
     """Otherwise the consumer would miss the new leader's first commits."""
     ams, fra = await pair(machine)

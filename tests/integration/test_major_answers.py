@@ -21,7 +21,7 @@ from tests.integration.major_steps import of, rehearse, start_closed, stop_both,
 from tests.integration.postgres_server import Machine, need
 from tests.wait import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600), pytest.mark.slow]
 FOUND = """
 SELECT (SELECT count(*) FROM streets WHERE s LIKE '%ΟΔΟΣ'),
   (SELECT count(*) FROM streets WHERE to_tsvector('simple', s) @@ to_tsquery('simple', 'ΟΔΟΣ')),
@@ -29,7 +29,6 @@ SELECT (SELECT count(*) FROM streets WHERE s LIKE '%ΟΔΟΣ'),
 INVALID = "SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid ORDER BY 1"
 
 
-@pytest.mark.slow
 async def test_only_marked_indexes_are_rebuilt_and_with_their_owners_settings() -> None:
     async with Machine("15") as machine:
         ams = await open_shop(machine, STREETS)
@@ -99,7 +98,6 @@ async def test_the_probes_notice_another_stemmer_wherever_its_words_are_kept() -
             assert await run_statement(link, SUPERUSER_TABLES) == [("shop.public.letters",)]
 
 
-@pytest.mark.slow
 async def test_no_search_misses_a_row_before_during_or_after_the_rebuild() -> None:
     """The standby takes over without any WAL of the new version, and crashes in the rebuild."""
     need("18")
@@ -189,7 +187,6 @@ CREATE MATERIALIZED VIEW of_postgres AS SELECT modest() WITH NO DATA
 """
 
 
-@pytest.mark.slow
 async def test_the_rehearsal_refuses_other_answers_and_passes_after_its_remedies() -> None:
     need("18")
     async with Machine("15") as machine:
@@ -231,7 +228,6 @@ async def test_the_rehearsal_refuses_other_answers_and_passes_after_its_remedies
         assert (found.name, found.problem[-18:]) == ("search_constraint", "shop.public.single")
 
 
-@pytest.mark.slow
 async def test_version_16_analyzes_and_rebuilds_with_the_databases_search_path() -> None:
     need("16")
     async with Machine("15") as machine:
@@ -257,7 +253,6 @@ CREATE TABLE split (i int) PARTITION BY RANGE (inlined(i))
 """
 
 
-@pytest.mark.slow
 async def test_the_rehearsal_names_what_pg_upgrade_could_not_create() -> None:
     need("18")
     async with Machine("15") as machine:

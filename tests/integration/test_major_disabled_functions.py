@@ -11,7 +11,7 @@ from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from tests.integration import major_steps
 from tests.integration.postgres_server import SMALL, Machine, need
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FUNCTIONS = """
 GRANT CREATE ON SCHEMA public TO app; SET ROLE app; SET search_path = public;
@@ -72,7 +72,6 @@ async def test_a_template_that_is_read_only_is_disabled_too(machine: Machine) ->
             await link.execute("SELECT public.one()")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "unforeseen",
     [
@@ -99,7 +98,6 @@ async def test_a_call_that_the_plan_misses_fails_before_the_function_begins(
             await major_steps.rehearse(node, 18, [])
 
 
-@pytest.mark.slow
 async def test_functions_arrive_unchanged_and_no_archive_gets_them_disabled(monkeypatch: pytest.MonkeyPatch) -> None:
     async def break_off(*_: object, **__: object) -> None:
         raise InterruptedError

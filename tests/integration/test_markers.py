@@ -295,6 +295,7 @@ CREATE INDEX computed ON planned ((id + slow(1))); CREATE INDEX partly ON planne
 """
 
 
+@pytest.mark.slow
 async def test_only_what_pg_upgrade_could_run_is_refused(machine: Machine) -> None:
     node = await machine.primary()
     columns = (f"{name} int GENERATED ALWAYS AS ({e}) STORED" for name, (e, _) in CALLS.items())

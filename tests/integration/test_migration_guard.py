@@ -62,7 +62,7 @@ async def test_a_concurrent_index_waits_for_a_report_and_is_valid(shop: Shop) ->
     assert await shop.ask("SELECT indisvalid FROM pg_index WHERE indexrelid = 'one_name'::regclass")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("driver", DRIVERS)
 async def test_behind_a_report_it_gives_way_and_does_its_work_once(shop: Shop, driver: str) -> None:
     report = await shop.begin_report("hats")
@@ -78,6 +78,7 @@ async def test_behind_a_report_it_gives_way_and_does_its_work_once(shop: Shop, d
     assert shop.list_kinds() == "news"
 
 
+@pytest.mark.slow
 async def test_a_statement_outside_a_block_gives_way_without_repeating_the_earlier_ones(shop: Shop) -> None:
     report = await shop.begin_report("hats")
     migration = shop.migrate("UPDATE hats SET price = price * 100", "ALTER TABLE hats ADD note text")
@@ -103,6 +104,7 @@ async def test_a_request_that_has_committed_a_part_is_stopped_and_not_repeated(s
     assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (1, 500)
 
 
+@pytest.mark.slow
 async def test_it_is_not_repeated_if_what_it_has_read_has_changed(
     shop: Shop, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -132,6 +134,7 @@ async def test_a_long_lock_is_rolled_back_once_a_customer_waits(
     assert "--pause" in remedy
 
 
+@pytest.mark.slow
 async def test_locked_rows_count_and_so_does_a_tool_that_is_busy_itself(shop: Shop) -> None:
     until_stopped = f"\\! until [ -e {shop.directory}/go ]; do sleep 0.05; done"
     migration = shop.migrate("BEGIN", "UPDATE hats SET price = 0", until_stopped, "COMMIT", driver="psql", budget_s=0.2)
@@ -197,6 +200,7 @@ async def test_a_hold_ends_if_the_transaction_leaves_a_compatible_schema(shop: S
     assert (await migration, shop.list_kinds()) == (0, "hold release")
 
 
+@pytest.mark.slow
 async def test_held_requests_count_as_waiting_customers(shop: Shop) -> None:
     migration = shop.migrate("BEGIN", "ALTER TABLE hats DROP name", "SELECT pg_sleep(600)", "COMMIT", budget_s=0.2)
     await shop.until_hold()
@@ -253,6 +257,7 @@ async def test_a_stopped_script_that_has_committed_an_incompatible_part_says_so(
     assert (await migration, await shop.list_columns(), shop.list_kinds()) == (1, "id price", "hold incompatible")
 
 
+@pytest.mark.slow
 async def test_a_function_that_drops_a_column_is_held_at_the_commit(shop: Shop) -> None:
     await shop.ask("CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS 'BEGIN ALTER TABLE hats DROP name; END'")
     migration = shop.migrate("BEGIN", "SELECT f()", "COMMIT")
@@ -267,6 +272,7 @@ async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> N
     assert "insists on TLS" in shop.read_events()[0].text
 
 
+@pytest.mark.slow
 async def test_the_server_ends_the_statement_of_a_lost_machine(shop: Shop) -> None:
     note = "CREATE TABLE noted AS SELECT current_setting('client_connection_check_interval') AS setting"
     assert await shop.migrate(note) == 0

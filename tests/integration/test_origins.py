@@ -23,7 +23,7 @@ from tests.integration.restore_bench import bench_of
 from tests.integration.stored_origins import FUNCTIONS, create_origins_sql
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 COUNT = "SELECT count(*) FROM pg_replication_origin"
 TAKE = "SELECT pg_replication_origin_session_setup('flightmode_proxy_7')"
@@ -57,7 +57,6 @@ async def restart(node: Node, of: Node | None = None) -> None:
     await node.start(PostgresRole.PRIMARY if of is None else PostgresRole.STANDBY, of)
 
 
-@pytest.mark.slow_but_first
 @pytest.mark.parametrize("flavour", ["15", "18"])
 async def test_our_origins_and_functions_are_dropped_whenever_they_appear(flavour: str) -> None:
     need(flavour)
@@ -75,7 +74,6 @@ async def test_our_origins_and_functions_are_dropped_whenever_they_appear(flavou
         assert await ams.sql("SELECT count(*) FROM pg_replication_origin_status") == [(0,)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flavour", ["15", "18"])
 async def test_a_session_with_an_origin_keeps_everything_and_goes_on_committing(flavour: str) -> None:
     need(flavour)
@@ -98,7 +96,6 @@ async def test_a_session_with_an_origin_keeps_everything_and_goes_on_committing(
         assert await count_objects(ams, "postgres") == [0, 0]
 
 
-@pytest.mark.slow
 async def test_a_function_that_cannot_be_dropped_yet_holds_nothing_else_back(machine: Machine) -> None:
     ams = await machine.primary(peers=())
     removal = OriginsRemoval(ReplicationOrigins(ams.config))
@@ -117,7 +114,6 @@ async def test_a_function_that_cannot_be_dropped_yet_holds_nothing_else_back(mac
     assert await count_objects(ams, "postgres", "closed", "copy") == [0, 0, 0, 0]
 
 
-@pytest.mark.slow
 async def test_a_standby_replays_the_removal_of_origins_with_their_older_names(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.server.prepare_primary(("fra",))
@@ -134,7 +130,6 @@ async def test_a_standby_replays_the_removal_of_origins_with_their_older_names(m
     assert await fra.sql(counts) == [(0, 0)]
 
 
-@pytest.mark.slow
 async def test_the_room_does_not_grow_while_new_settings_are_rejected(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.server.close()
@@ -171,7 +166,6 @@ async def test_commits_with_an_origin_are_read_like_others(machine: Machine) -> 
     assert all(since_s < each.wall_s < time.time() for each in commits[-3:])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flavour", ["15", "18"])
 async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origins(
     flavour: str, monkeypatch: pytest.MonkeyPatch
@@ -191,7 +185,6 @@ async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origin
         assert await bench.batches(moment_s) == [1]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_undo_and_the_restore_of_a_table_work_with_origins_and_their_functions() -> None:
     need("15")

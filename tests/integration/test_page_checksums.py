@@ -9,7 +9,7 @@ from flightmode.postgres.health.page_checksums import PageChecksums
 from tests.integration.postgres_server import Machine, Node, need
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def flip_a_bit(file: Path) -> None:
@@ -69,7 +69,6 @@ async def test_a_damaged_file_is_found_and_named_until_it_is_repaired(flavour: s
         assert await pages.describe_relation("base/5/99999") == "file base/5/99999 of database postgres"
 
 
-@pytest.mark.slow
 async def test_a_standby_counts_a_failure_and_finds_it_in_a_tablespace() -> None:
     need("15")
     async with Machine("15") as machine:

@@ -27,6 +27,7 @@ def _with(node: Node, *rules: str) -> PostgresServer:
     return PostgresServer(replace(node.config, hba=rules))
 
 
+@pytest.mark.slow
 async def test_a_rule_that_postgres_does_not_take_is_told_and_shuts_nobody_out(
     machine: Machine,
 ) -> None:

@@ -17,7 +17,7 @@ from flightmode.postgres.system import durable_file_operations
 from tests.integration.postgres_server import SMALL, Machine, Node
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: Machine) -> None:
@@ -37,7 +37,6 @@ async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: 
         await somebody.wait()
 
 
-@pytest.mark.slow
 async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machine) -> None:
     """Its receiver can't show this: it reports `streaming` at each attempt, until it is refused."""
     ams = await machine.primary(parameters=(*SMALL, ("wal_keep_size", "0")))
@@ -62,7 +61,6 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
     await anew.close()
 
 
-@pytest.mark.slow
 async def test_a_copy_that_would_not_fit_is_not_begun(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     """The old data stays beside the copy, and a copy that fills the disk is retried endlessly."""
     ams = await machine.primary()
@@ -76,7 +74,6 @@ async def test_a_copy_that_would_not_fit_is_not_begun(machine: Machine, monkeypa
     await fra.start(PostgresRole.STANDBY, ams)
 
 
-@pytest.mark.slow
 async def test_a_copy_needs_no_ordinary_connection(machine: Machine) -> None:
     """Clients may hold all connections, or somebody may have revoked CONNECT."""
     ams = await machine.primary()
@@ -115,7 +112,6 @@ async def redo_file(node: Node) -> str:
     return str(name)
 
 
-@pytest.mark.slow
 async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     machine: Machine,
 ) -> None:
@@ -148,7 +144,6 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     assert await ams.sql("SELECT count(*) FROM rows WHERE i = 0") == [(1,)]
 
 
-@pytest.mark.slow
 async def test_a_rewind_keeps_the_wal_that_it_undoes(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -170,7 +165,6 @@ async def test_a_rewind_keeps_the_wal_that_it_undoes(machine: Machine) -> None:
     assert not kept.exists()
 
 
-@pytest.mark.slow
 async def test_a_rewind_fails_if_nobody_has_the_wal_that_leads_on(machine: Machine) -> None:
     """This happens to an old image of a machine, whose slot has advanced since.
 

@@ -16,7 +16,7 @@ from flightmode.postgres.system.password_files import OWN
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import WAIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 _VERIFIER = "SELECT rolpassword FROM pg_authid WHERE rolname = %s"
 
@@ -47,7 +47,6 @@ async def test_a_standby_streams_on_while_its_password_changes(machine: Machine)
     await fra.until("it streams again", lambda seen: bool(seen.receiver and seen.receiver.streaming))
 
 
-@pytest.mark.slow
 async def test_a_primary_that_nobody_has_told_finds_its_new_passwords(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.until("it is prepared", lambda seen: seen.prepared)
@@ -59,7 +58,6 @@ async def test_a_primary_that_nobody_has_told_finds_its_new_passwords(machine: M
     assert (await ams.observe()).prepared
 
 
-@pytest.mark.slow
 async def test_the_application_cannot_hold_up_a_change_of_passwords(machine: Machine) -> None:
     node = await machine.primary()
 

@@ -47,6 +47,7 @@ async def rows(node: Node) -> list[int]:
 # ------------------------------------------------------------------------- copies
 
 
+@pytest.mark.slow
 async def test_a_copy_streams_from_its_primary(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -148,6 +149,7 @@ async def test_a_lost_slot_is_told_and_a_new_copy_gets_a_new_one(machine: Machin
 # ------------------------------------------------------------------------- waiting (S2)
 
 
+@pytest.mark.slow
 async def test_the_proof_of_waiting_is_told_and_void_after_a_restart(machine: Machine) -> None:
     ams = await machine.primary()
     await machine.standby("fra", ams)
@@ -172,6 +174,7 @@ async def test_the_proof_is_void_after_a_crash_that_nobody_saw(machine: Machine)
     assert (await ams.observe()).sync_since is None
 
 
+@pytest.mark.slow
 async def test_the_proof_is_of_these_names_only(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.server.set_sync_names(("fra",))
@@ -317,6 +320,7 @@ async def test_a_standby_starts_with_fewer_connections_than_its_primary(machine:
 # ------------------------------------------------------------------------- return (S9)
 
 
+@pytest.mark.slow
 async def test_a_killed_primary_that_went_its_own_way_is_rewound(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -355,6 +359,7 @@ async def test_a_rewind_waits_for_the_source_to_tell_its_timeline(machine: Machi
     assert await rows(ams) == []
 
 
+@pytest.mark.slow
 async def test_a_rewind_from_nobody_touches_nothing(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.stop(signal.SIGKILL)
@@ -411,6 +416,7 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
     await follows_again(ams, fra)
 
 
+@pytest.mark.slow
 async def test_a_planned_stop_leaves_less_than_the_standby_received(machine: Machine) -> None:
     """The position of a cleanly stopped primary is the start of its shutdown checkpoint.
 

@@ -127,7 +127,7 @@ async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine:
     await user.close()
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("autocommit", [False, True])
 async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
     machine: Machine, autocommit: bool, monkeypatch: pytest.MonkeyPatch
@@ -154,6 +154,7 @@ async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
     assert not done, "a commit was under way"
 
 
+@pytest.mark.slow
 async def test_prepared_is_void_after_a_restart(machine: Machine) -> None:
     ams = await machine.primary()
     assert (await ams.observe()).prepared
@@ -199,6 +200,7 @@ async def test_clients_wait_outside_until_they_are_admitted(machine: Machine) ->
     await until(enters, "a client enters")
 
 
+@pytest.mark.slow
 async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> None:
     """If `admit` wrote the file but its reload failed, the agent must call it again."""
     ams = await machine.primary()
@@ -223,12 +225,14 @@ async def test_a_clock_that_was_set_back_keeps_nobody_out(machine: Machine) -> N
     await ams.until("it says so", lambda seen: seen.admits_clients)
 
 
+@pytest.mark.slow
 async def test_the_role_of_the_replication_enters_no_database(machine: Machine) -> None:
     ams = await machine.primary()
     with pytest.raises(psycopg.OperationalError, match=r"pg_hba\.conf rejects"):
         await psycopg.AsyncConnection.connect(ams.client("flightmode_replication", "replication"))
 
 
+@pytest.mark.slow
 async def test_the_role_of_the_rewind_reads_files_and_writes_nothing(machine: Machine) -> None:
     ams = await machine.primary()
     where = ams.client("flightmode_rewind", "rewind")
@@ -256,6 +260,7 @@ async def test_no_password_stands_in_the_log_or_the_arguments(machine: Machine) 
     assert "pg_stat_wal_receiver" not in said, "nor our looks, twenty a second"
 
 
+@pytest.mark.slow
 async def test_a_role_app_that_was_there_keeps_its_password(machine: Machine) -> None:
     ams = machine.node("ams")
     await machine.unpack(ams.config.data_dir)
@@ -296,6 +301,7 @@ async def test_alter_system_does_not_outlive_a_start(machine: Machine) -> None:
     assert await ams.sql("SHOW work_mem") == [("9MB",)], "the user's other settings stay"
 
 
+@pytest.mark.slow
 async def test_a_standby_can_be_detached_and_promoted_whatever_alter_system_has_set(
     machine: Machine,
 ) -> None:
@@ -352,7 +358,7 @@ async def test_what_waits_for_a_restart_grows_or_shrinks(machine: Machine) -> No
     assert found == {"max_connections": -1, "max_worker_processes": 1}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("admit", [False, True])
 async def test_new_rules_of_access_are_read_and_let_in_nobody_too_early(machine: Machine, admit: bool) -> None:
     ams = await machine.primary()
@@ -377,6 +383,7 @@ async def test_a_role_that_lowers_synchronous_commit_is_told(machine: Machine) -
     assert seen.lowered_commit == ("*/app",)
 
 
+@pytest.mark.slow
 async def test_alter_system_that_lowers_synchronous_commit_is_told_then_undone(
     machine: Machine,
 ) -> None:
@@ -520,6 +527,7 @@ async def test_a_setting_that_postgres_does_not_take_is_told_and_keeps_nothing_e
     assert await ams.sql("SELECT name FROM pg_file_settings WHERE error IS NOT NULL") == []
 
 
+@pytest.mark.slow
 async def test_an_agent_that_has_just_been_started_writes_none_that_was_not_judged(
     machine: Machine,
 ) -> None:
@@ -571,6 +579,7 @@ async def test_a_server_starts_with_the_settings_of_before_rather_than_not_at_al
     assert "9XB" in "".join(seen.refused_settings)
 
 
+@pytest.mark.slow
 async def test_a_first_start_says_which_setting_is_wrong(machine: Machine) -> None:
     ams = machine.node("ams", parameters=UNREADABLE)
     await machine.unpack(ams.config.data_dir)

@@ -8,7 +8,7 @@ from flightmode.postgres.proxy_library.cache_dir import default_cache_dir, lock_
 from flightmode.postgres.proxy_library.headers import find_header_dirs
 from flightmode.postgres.proxy_library.installation import read_installation, run_tool
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def test_the_library_needs_only_the_headers_that_a_node_has() -> None:

@@ -13,10 +13,9 @@ from flightmode.postgres.sql.connection import fetch_rows, local_connection
 from tests.integration.faulty_library import own_postgres
 from tests.integration.postgres_server import HOST, Machine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
-@pytest.mark.slow
 async def test_a_standby_tells_what_it_lacks_and_what_it_has_otherwise(machine: Machine) -> None:
     ams = await machine.primary()
     ((libdir,),) = await ams.sql("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")
@@ -47,7 +46,6 @@ async def test_a_standby_tells_what_it_lacks_and_what_it_has_otherwise(machine: 
     assert (theirs.connections, theirs.clients, theirs.connections_max) == (0, (), 27)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("machine", ["15"], indirect=True)
 async def test_a_node_tells_whether_it_has_the_server_library(machine: Machine) -> None:
     with own_postgres() as postgres:
@@ -79,7 +77,6 @@ async def test_it_names_the_indexes_that_depend_on_this_machine(machine: Machine
     assert (await check.readiness(())).sorted_otherwise == ""
 
 
-@pytest.mark.slow
 async def test_an_extension_that_is_newer_than_its_files_is_found(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.sql("CREATE EXTENSION hstore; CREATE EXTENSION citext VERSION '1.4'")

@@ -8,7 +8,7 @@ from flightmode.daemon.trial_start import try_starting_postgres
 from flightmode.errors import PostgresError
 from tests.integration.postgres_server import SMALL, Machine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def test_what_only_a_start_can_tell_is_told_and_nothing_is_left(machine: Machine) -> None:

@@ -17,7 +17,7 @@ from tests.integration.postgres_server import Machine
 from tests.integration.undo_rows_setup import Case
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 INLINED = """
 SET TimeZone = 'Europe/Berlin'; ALTER DATABASE postgres SET TimeZone = 'Europe/Berlin';
@@ -109,7 +109,6 @@ async def _check_policies(case: Case) -> None:
     assert await case.sql("SELECT count(*) FROM pg_class WHERE relrowsecurity") == ["2"]
 
 
-@pytest.mark.slow
 async def test_users_code_has_its_owners_settings_and_rights(machine: Machine) -> None:
     case = await _open_owners(machine)
     await _check_inlined_functions(case)
@@ -117,7 +116,6 @@ async def test_users_code_has_its_owners_settings_and_rights(machine: Machine) -
     await _check_policies(case)
 
 
-@pytest.mark.slow
 async def test_no_kind_of_code_gets_rights_that_its_owner_lacks(machine: Machine) -> None:
     case = await _open_owners(machine)
     await _check_kinds(case, KINDS[2:])
@@ -199,7 +197,6 @@ async def _check_blocked(database: UndoDatabase, table: str, change: str) -> Non
             await other.query("SET lock_timeout = '10ms'", change)
 
 
-@pytest.mark.slow
 async def test_a_dropped_database_comes_back_with_other_roles_types(machine: Machine) -> None:
     case = await _open_owners(machine)
     await case.sql(f"{LENT}; RESET ROLE; {LOGGED}")
@@ -295,7 +292,6 @@ async def _insert_shadowed(database: UndoDatabase) -> None:
         await database.query_catalogs("DROP FUNCTION public.length(varchar)")
 
 
-@pytest.mark.slow
 async def test_no_role_shadows_a_name_in_a_superusers_function(machine: Machine) -> None:
     case = await _open_owners(machine)
     await case.sql(f"{SHADOWED}; {ORDINARY}")
@@ -321,7 +317,6 @@ async def test_no_role_shadows_a_name_in_a_superusers_function(machine: Machine)
             await _insert_shadowed(case.live)
 
 
-@pytest.mark.slow
 async def test_a_dropped_database_is_closed_for_a_superusers_function(machine: Machine) -> None:
     config = (await machine.primary()).config
     home, database = UndoDatabase(config, "postgres"), UndoDatabase(config, INCOMPLETE)

@@ -18,7 +18,7 @@ from flightmode.postgres.wal.wal_scan import WalScan, copy_segment
 from tests.integration.mistakes import Shop, shop_on
 from tests.integration.postgres_server import FLAVOURS, Flavour, Machine, need
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 LATER = (
     "CHECKPOINT",
@@ -88,7 +88,6 @@ async def test_a_damaged_file_hides_no_other_sequence(shop: Shop) -> None:
     assert [(use.name, use.values) for use in uses] == [(whole.name, (7,))]
 
 
-@pytest.mark.slow
 async def test_changes_lists_a_dropped_table(shop: Shop) -> None:
     await shop.psql("CREATE TABLE t AS SELECT 1 AS n")
     since_s = time.time()
@@ -96,7 +95,6 @@ async def test_changes_lists_a_dropped_table(shop: Shop) -> None:
     assert len((await shop.changes(since_s)).transactions) == 2
 
 
-@pytest.mark.slow
 async def test_a_dropped_database_counts_as_lost_from_before_it_was_marked_invalid(shop: Shop) -> None:
     await shop.psql("CREATE DATABASE other", "CHECKPOINT")
     wal = await PrimaryWal.open(shop.node.config, shop.restoring)

@@ -10,7 +10,7 @@ from flightmode.postgres.datadir import timeline_history
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def placeholders(node: Node) -> list[Path]:
@@ -53,7 +53,6 @@ async def test_a_promotion_skips_numbers_also_after_one_that_was_given_up(machin
     assert [path.name for path in placeholders(fra)] == ["00000002.history", "00000003.history"]
 
 
-@pytest.mark.slow
 async def test_all_nodes_go_on_across_skipped_numbers(machine: Machine) -> None:
     ams, fra, lhr = await start(machine, "fra", "lhr")
     await detach(lhr)
@@ -90,7 +89,6 @@ async def test_all_nodes_go_on_across_skipped_numbers(machine: Machine) -> None:
         await has_rows(node, 1, 2, 3, 4, 5)
 
 
-@pytest.mark.slow
 async def test_the_owner_of_a_skipped_number_rejoins_and_leads_again(machine: Machine) -> None:
     ams, fra = await start(machine, "fra")
     await ams.stop(signal.SIGKILL)

@@ -9,7 +9,7 @@ from flightmode.postgres.sql.lock_timeout_session import open_short_session
 from flightmode.postgres.sql.temporary_role import log_in_like_owner, run_statement
 from tests.integration.postgres_server import Machine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 TABLES = """
 SET search_path = public; GRANT CREATE ON SCHEMA public TO app; CREATE SEQUENCE calls;
@@ -33,7 +33,6 @@ BODIES = {
 EXPOSED = ["built", "counted", "domain", "named", "nested", "viewed"]
 
 
-@pytest.mark.slow
 async def test_a_call_in_a_string_counts_before_and_after_the_upgrade(machine: Machine) -> None:
     config = (await machine.primary()).config
     async with open_short_session(config) as link:

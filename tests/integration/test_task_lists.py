@@ -91,6 +91,7 @@ def test_a_held_task_is_counted_for_its_queue_whatever_its_routing_key(
     assert channel.basic_get(queue.name).headers["id"] == "7"
 
 
+@pytest.mark.slow
 def test_the_queue_of_a_celery_that_does_not_answer_is_guessed_only_while_it_does_not_poll(
     machine: Machine, connection: BlockingCacheConnection, channel: Any
 ) -> None:
@@ -129,6 +130,7 @@ def test_one_queue_that_fails_does_not_hide_the_others(
     assert ["'broken' is not judged" in line for line in log] == [True, True]
 
 
+@pytest.mark.slow
 def test_a_look_ends_at_its_deadline_and_writes_its_report(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stall_guard, "_LOOK_S", 0.2)
     machine.admin.client_pause(3000)
@@ -139,6 +141,7 @@ def test_a_look_ends_at_its_deadline_and_writes_its_report(machine: Machine, mon
     assert machine.read_stall() is None
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("library", "key"), [("celery", "feeds"), ("rq", "queue:feeds")])
 @pytest.mark.parametrize("arrivals", [1, 20, 999, 1000, 2345])
 def test_the_tasks_that_still_wait_are_counted(
@@ -158,6 +161,7 @@ def test_the_tasks_that_still_wait_are_counted(
         assert (look.survivors, look.length) == (survivors, survivors + arrivals)
 
 
+@pytest.mark.slow
 def test_a_backlog_of_large_tasks_is_not_copied_into_a_script(
     machine: Machine, connection: BlockingCacheConnection
 ) -> None:
@@ -169,6 +173,7 @@ def test_a_backlog_of_large_tasks_is_not_copied_into_a_script(
     assert machine.admin.info("memory")["used_memory_lua"] < 1 << 20
 
 
+@pytest.mark.slow
 def test_a_task_that_stays_aside_is_tried_again_after_a_restart(
     machine: Machine, connection: BlockingCacheConnection, channel: Any
 ) -> None:
@@ -202,6 +207,7 @@ def test_a_task_that_stays_aside_is_tried_again_after_a_restart(
     assert (machine.admin.llen("feeds"), machine.admin.hlen("unacked")) == (1, 0)
 
 
+@pytest.mark.slow
 def test_a_child_that_ends_while_memory_suffices_gets_no_task_set_aside(
     machine: Machine, connection: BlockingCacheConnection, channel: Any
 ) -> None:

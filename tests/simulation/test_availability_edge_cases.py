@@ -139,7 +139,7 @@ def test_no_switchover_begins_to_a_node_whose_agent_is_dead(harm: str) -> None:
     assert gap_s(result, AT_S) < 1.0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("lasts_s", [0.3, 0.45])
 @pytest.mark.parametrize("apart_s", [0.55, 0.75])
 def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(lasts_s: float, apart_s: float) -> None:
@@ -152,6 +152,7 @@ def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(las
     assert (leaders(result), fenced(result)) == (["ams"], [])
 
 
+@pytest.mark.slow
 def test_a_term_is_taken_back_although_etcd_does_not_answer_at_first(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -26,6 +26,7 @@ def pause_s(result: Result) -> float:
     return next(serves) - last_s
 
 
+@pytest.mark.slow
 def test_the_longest_distance_and_lost_packets_are_no_failure() -> None:
     lossy = (Fault(10.0, "lose packets", name, 30.0, amount=0.01) for name in ("ams", "fra"))
     result = play(far(FARTHEST_S), *lossy, lasts_s=40.0)

@@ -7,7 +7,7 @@ from simulator.fault import Fault
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, states
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ams", "fra", "wit"])
 def test_a_machine_that_comes_under_a_name_that_is_taken_leaves_everything_as_it_is(
     name: str,

@@ -38,6 +38,7 @@ def test_a_dead_address_leaves_in_time_and_returns_after_a_calm_minute(machine: 
     assert [each.adds for each in world.writes] == [True, True, False, True]
 
 
+@pytest.mark.slow
 def test_the_holder_of_the_duty_may_be_the_one_that_dies() -> None:
     worlds = [run(Plan(seed, (DEAD,)), 0.0) for seed in range(6)]
     assert any(each.writes[0].node == "ams" for each in worlds)
@@ -61,6 +62,7 @@ def test_nothing_changes_without_etcd() -> None:
     assert [each for each in world.writes if not each.adds] == []
 
 
+@pytest.mark.slow
 def test_a_provider_that_was_down_gets_the_change_later() -> None:
     assert removed(Fault(Kind.ENTRY, 20, 80), Fault(Kind.PROVIDER, 20, 30)) == ["192.0.2.1"]
 
@@ -77,6 +79,7 @@ LATER = Fault(Kind.ROUTE, 45, 1, node="wit", machine="ams")
 """A fault that only makes the run last."""
 
 
+@pytest.mark.slow
 def test_a_preflight_removes_and_adds_one_address_at_one_name_after_another() -> None:
     world = run(Plan(1, (LATER,), domains=2, preflights_s=(25.0,)), 0.0)
     assert violations(world) == []
@@ -87,6 +90,7 @@ def test_a_preflight_removes_and_adds_one_address_at_one_name_after_another() ->
     assert [each.has_passed for each in world.ledger().trials] == [True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Kind.ENTRY, Kind.DRAIN])
 def test_a_preflight_takes_no_address_from_a_site_in_trouble_nor_afterwards(kind: Kind) -> None:
     world = run(Plan(1, (Fault(kind, 18, 14, machine="fra"), LATER), preflights_s=(25.0,)), 0.0)

@@ -9,6 +9,7 @@ from simulator.run import run
 PLANS = ("etcd-from-a-backup", "etcd-from-a-backup-and-both-fences-know-better")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", PLANS)
 def test_the_newer_primary_is_not_stopped_and_no_other_takes_writes(name: str) -> None:
     plan = regression_plans.load(regression_plans.KEPT / f"{name}.json")

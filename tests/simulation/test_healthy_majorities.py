@@ -8,7 +8,7 @@ from tests.simulation.stories import AT_S, fenced, gap_s, leaders, play
 PAUSE = Fault(AT_S - 3.0, "ask", other="pause", amount=40.0)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.0, 0.3, 0.6, 0.9])
 def test_an_etcd_that_reads_and_refuses_writes_costs_no_commit(later_s: float) -> None:
     """The standby promises not to take over, as when etcd is silent (S6)."""

@@ -81,6 +81,7 @@ def test_a_recovery_that_takes_long_is_not_cut_short_for_nothing() -> None:
     assert 10.0 < gap_s(result, AT_S + 50.0) < 11.0
 
 
+@pytest.mark.slow
 def test_whose_disk_stalls_does_not_record_that_it_is_alone() -> None:
     """The standby is cut off only from the primary and could serve, so it must stay promotable."""
     result = play(

@@ -27,6 +27,7 @@ def test_row_02_an_election_of_etcd_gives_a_lost_leader_no_more_time() -> None:
     assert 3.0 < began_s(result, 2) - AT_S < 6.0
 
 
+@pytest.mark.slow
 def test_row_03_news_of_etcd_that_are_forgotten_delay_no_failover() -> None:
     """A watch only wakes the agent.  Decisions depend on reads and heartbeats."""
     result = play(
@@ -38,6 +39,7 @@ def test_row_03_news_of_etcd_that_are_forgotten_delay_no_failover() -> None:
     assert began_s(result, 2) - AT_S < 2.0
 
 
+@pytest.mark.slow
 def test_row_04_a_slow_etcd_demotes_no_healthy_primary() -> None:
     result = play(Fault(AT_S, "store slow", "", 20.0, amount=0.4), lasts_s=60.0)
     assert leaders(result) == ["ams"]
@@ -45,6 +47,7 @@ def test_row_04_a_slow_etcd_demotes_no_healthy_primary() -> None:
     assert gap_s(result, AT_S) < 1.5
 
 
+@pytest.mark.slow
 def test_row_08_a_pause_outlasts_an_outage_of_etcd() -> None:
     """The standby is cut off, so only the pause, and no promise, extends the permission."""
     result = play(
@@ -116,7 +119,7 @@ def test_row_59_a_machine_beside_the_primary_that_stands_still_costs_a_moment(
     assert gap_s(result, AT_S) < within_s
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["ams", "fra", "wit"])
 def test_row_60_a_network_that_fails_by_and_by_promotes_nobody_falsely(node: str) -> None:
     result = play(Fault(AT_S, "slower link", node, 20.0, amount=1.0), lasts_s=60.0)

@@ -9,6 +9,8 @@ from flightmode.model.cluster.decision import Decision
 from flightmode.model.cluster.view import View
 from tests.simulation.stories import play
 
+pytestmark = pytest.mark.slow
+
 # An agent wakes twice a second on its timer, and when it sees a renewal.  The leader also wakes to
 # send each renewal.
 MOST_PER_S = 4.0

@@ -35,6 +35,7 @@ def test_a_restart_outlives_a_lost_answer_of_the_fence(act: str) -> None:
     assert gap_s(result, AT_S) < 3.0
 
 
+@pytest.mark.slow
 def test_no_standby_is_added_before_the_fence_has_a_deadline() -> None:
     """The fence does not get its deadline, and the primary is cut off as it adds the standby.
 

@@ -40,6 +40,7 @@ def copied(result: Result) -> list[str]:
     return [each.node for each in result.history.of(CopyBegan) if each.at_s > ASKED_S]
 
 
+@pytest.mark.slow
 def test_clients_return_to_the_same_leader_when_the_new_standby_is_synchronous() -> None:
     result = undisturbed()
     state, upgrade = last(result)
@@ -128,7 +129,7 @@ STRANDED = (
 )
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("three", [False, True])
 def test_a_person_can_restore_the_backups_if_pg_upgrade_and_the_standby_fail(three: bool) -> None:
     """The standby returns after that, and keeps its directory with the later commits (I10)."""
@@ -144,6 +145,7 @@ def test_a_person_can_restore_the_backups_if_pg_upgrade_and_the_standby_fail(thr
     assert (state.mode, "may lack" in upgrade.failure_outcome_text) == (CommitMode.SYNC, True)
 
 
+@pytest.mark.slow
 def test_a_standby_that_returns_during_the_restore_takes_over_with_every_commit() -> None:
     """It is back just before the restore ends, and must outwait a promise before it claims."""
     result = upgraded(*STRANDED, Fault(ASKED_S + 2.5, "power", "fra", 28.0), lasts_s=46.0)
@@ -153,6 +155,7 @@ def test_a_standby_that_returns_during_the_restore_takes_over_with_every_commit(
     )
 
 
+@pytest.mark.slow
 def test_without_its_standby_the_primary_goes_on_to_the_new_version() -> None:
     result = upgraded(Fault(began_s(UpgradePhase.UPGRADING) + 1.0, "power", "fra"))
     state, upgrade = last(result)
@@ -191,6 +194,7 @@ def test_clients_wait_for_a_slow_standby_after_the_swap() -> None:
     assert {each.mode for each in changes if each} == {CommitMode.SYNC}
 
 
+@pytest.mark.slow
 def test_a_failure_of_the_last_work_does_not_stop_clients_and_is_told() -> None:
     result = upgraded(Fault(0.0, "fail step", "ams", other="finish"))
     assert (last(result)[1].phase, "finish failed" in last(result)[1].why) == (
@@ -199,6 +203,7 @@ def test_a_failure_of_the_last_work_does_not_stop_clients_and_is_told() -> None:
     )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("fault", "why"),
     [
@@ -214,6 +219,7 @@ def test_it_is_refused_with_the_reason(fault: Fault, why: str) -> None:
     assert not any("major upgrade: begin" in each for each in rules(result, "ams"))
 
 
+@pytest.mark.slow
 def test_a_switchover_during_the_checks_ends_the_upgrade() -> None:
     result = upgraded(Fault(ASKED_S + 0.2, "ask", other="switchover"), lasts_s=10.0)
     assert (last(result)[1].phase, leaders(result)) == (UpgradePhase.FAILED, ["ams", "fra"])

@@ -27,6 +27,7 @@ from simulator.migrations.stories import (
 )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seeds", [4, pytest.param(200, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("story", STORIES)
 def test_no_promise_is_broken(story: Story, seeds: int) -> None:

@@ -45,6 +45,7 @@ def test_a_permission_ends_as_if_the_machine_had_not_stood_still() -> None:
     assert [(each.at_s, each.why) for each in ended] == [(stood.at_s, "clock jump")]
 
 
+@pytest.mark.slow
 def test_a_deadline_that_was_on_its_way_meanwhile_is_not_taken() -> None:
     """The machine is suspended after the agent computes a deadline and before the fence gets it."""
     heard = deadlines(Fault(AT_S, "suspend as told", "ams", 3.0))

@@ -6,8 +6,9 @@ from simulator.fault import Fault
 from simulator.history import Discarded
 from tests.simulation.stories import AT_S, gap_s, leaders, play
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow_but_first
+
 @pytest.mark.parametrize(("node", "expected"), [("ams", ["ams", "fra"]), ("fra", ["ams"])])
 def test_a_damaged_node_gets_a_new_copy(node: str, expected: list[str]) -> None:
     result = play(Fault(AT_S, "refuse logins", node, other="XX000"), lasts_s=AT_S + 45)
@@ -16,7 +17,6 @@ def test_a_damaged_node_gets_a_new_copy(node: str, expected: list[str]) -> None:
     assert [each.node for each in result.history.of(Discarded) if each.how == "clone"] == [node]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "sqlstate"), [(["ams"], "53300"), (["ams", "fra"], "XX000")])
 def test_a_cause_that_the_standby_would_have_too_changes_nothing(nodes: list[str], sqlstate: str) -> None:
     result = play(*(Fault(AT_S, "refuse logins", node, 28.0, sqlstate) for node in nodes))

@@ -5,6 +5,7 @@ import pytest
 from simulator.releases.noise import BAD, NOISE, Trouble
 from simulator.releases.run import BAD_RELEASES, QUIET_COLUMNS, Case, Outcome, Run, is_right_end
 from simulator.releases.watched_run import WatchedRun
+from tests.tiers.marks import every_other_in_core
 
 _TRIED = (Case.THIRD_PARTY, Case.DROPPED_COLUMN, Case.DROPPED_AT_ONCE)
 _GOOD = [case for case in Case if case not in (*BAD_RELEASES, *QUIET_COLUMNS, *_TRIED)]
@@ -14,16 +15,19 @@ def play(case: Case) -> list[Outcome]:
     return [Run(case, seed).play(watch_s=200.0) for seed in range(4)]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", BAD_RELEASES, ids=lambda case: case.name)
 def test_a_bad_release_is_gone_within_three_minutes(case: Case) -> None:
     assert [outcome for outcome in play(case) if not is_right_end(case, outcome) or outcome.harm_s > 180] == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", _TRIED, ids=lambda case: case.name)
 def test_a_release_stays_if_the_previous_one_is_no_better(case: Case) -> None:
     assert [outcome for outcome in play(case) if not (outcome.had_trial and outcome.has_stayed)] == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", QUIET_COLUMNS, ids=lambda case: case.name)
 def test_a_quiet_page_that_the_previous_release_breaks_is_told(case: Case) -> None:
     gone = [outcome for outcome in play(case) if not outcome.has_stayed]
@@ -31,7 +35,7 @@ def test_a_quiet_page_that_the_previous_release_breaks_is_told(case: Case) -> No
     assert [outcome for outcome in gone if outcome.told_s is None] == []
 
 
-@pytest.mark.parametrize("case", _GOOD, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", every_other_in_core(_GOOD), ids=lambda case: case.name)
 def test_a_good_release_gets_no_trial(case: Case) -> None:
     assert [outcome for outcome in play(case) if outcome.had_trial or not outcome.has_stayed] == []
 
@@ -46,6 +50,7 @@ def test_a_good_deploy_waits_two_seconds_and_on_a_quiet_site_not_at_all() -> Non
     assert {outcome.deploy_delay_s for outcome in play(Case.QUIET_NIGHT)} == {0.0}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("trouble", BAD, ids=lambda trouble: trouble.name)
 def test_a_slow_release_and_one_whose_tasks_fail_are_gone_within_three_minutes(trouble: Trouble) -> None:
     outcomes = [WatchedRun(trouble, seed).play(watch_s=180.0) for seed in range(4)]
@@ -58,11 +63,13 @@ def test_a_few_stray_failures_early_in_a_trial_do_not_count_against_the_previous
     assert gone_s <= 180
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("seed", [1, 18])
 def test_a_busy_neighbour_is_no_proof_that_the_previous_release_is_faster(seed: int) -> None:
     assert WatchedRun(Trouble.EVERYTHING, seed).play(watch_s=300.0).gone_s is None
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("trouble", NOISE, ids=lambda trouble: trouble.name)
 def test_noise_does_not_roll_back_a_good_release(trouble: Trouble) -> None:
     assert [seed for seed in range(2) if WatchedRun(trouble, seed).play(watch_s=300.0).gone_s is not None] == []

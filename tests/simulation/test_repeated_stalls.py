@@ -7,6 +7,8 @@ from flightmode.model.cluster.old_sentences import WAITED_LONGER
 from simulator.fault import Fault
 from tests.simulation.stories import AT_S, began_s, leaders, play, states
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("kind", ["freeze", pytest.param("suspend", marks=pytest.mark.slow)])
 def test_only_the_first_stall_causes_a_failover_and_a_power_loss_then_takes_longer(kind: str) -> None:
@@ -19,13 +21,11 @@ def test_only_the_first_stall_causes_a_failover_and_a_power_loss_then_takes_long
     assert f"{WAITED_LONGER}fra stood still for 3." in states(result)[-1][1].reason
 
 
-@pytest.mark.slow
 def test_the_reason_names_a_stall_of_the_node_that_claims() -> None:
     result = play(Fault(AT_S, "freeze", "fra", 2.0), Fault(AT_S + 15, "power", "ams", 8.0))
     assert f"{WAITED_LONGER}fra stood still for 2." in states(result)[-1][1].reason
 
 
-@pytest.mark.slow
 def test_after_a_quiet_while_a_failover_is_fast_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(detect_leader_host_loss, "_STALL_COUNTS_FOR_S", 20.0)
     result = play(Fault(AT_S, "freeze", "ams", 2.0), Fault(AT_S + 25, "power", "fra", 8.0), lasts_s=55.0)
@@ -33,7 +33,6 @@ def test_after_a_quiet_while_a_failover_is_fast_again(monkeypatch: pytest.Monkey
     assert WAITED_LONGER not in states(result)[-1][1].reason
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "node", "lasts_s"),
     [

@@ -18,6 +18,7 @@ def _seeds(count: int, *, in_core: int) -> list[object]:
     return [*range(1, in_core + 1), *later]
 
 
+@pytest.mark.slow
 def test_a_cluster_comes_up_in_mode_sync_and_stays_there() -> None:
     result = play(lasts_s=30.0)
     assert [state.mode for _, state in states(result)] == [CommitMode.SOLO, CommitMode.SYNC]
@@ -123,7 +124,7 @@ def test_a_killed_postmaster_is_handed_over_at_once() -> None:
     assert began_s(result, 2) < AT_S + 0.5
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed: int) -> None:
     """Their commits in progress may be acknowledged until the standby detaches, not later (I3)."""
@@ -135,7 +136,7 @@ def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed
     assert began_s(result, 2) < AT_S + 0.2
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("etcd_slow_s", [0.0, 0.3])
 @pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(seed: int, etcd_slow_s: float) -> None:
@@ -188,7 +189,7 @@ def test_a_standby_that_its_primary_has_outgrown_starts_anew_and_can_take_over()
     assert gap_s(result, AT_S + 19) < 2.5
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.0, 0.2, 0.4, 0.6, 0.8])
 def test_a_lost_standby_costs_a_moment_and_no_change_of_leader(later_s: float) -> None:
     """The primary probes itself before it drops the standby.  That must never add a delay."""
@@ -210,6 +211,7 @@ def test_a_lost_witness_costs_nothing() -> None:
     assert gap_s(result, AT_S) < 1.5
 
 
+@pytest.mark.slow
 def test_a_leader_alone_outlives_an_outage_of_the_store() -> None:
     result = play(Fault(AT_S, "power", "fra", 30.0), Fault(AT_S + 8, "etcd all", lasts_s=15.0))
     assert leaders(result) == ["ams"]
@@ -232,6 +234,7 @@ def test_a_degrade_that_arrives_after_a_claim_is_lost() -> None:
     assert leaders(result) == ["ams", "fra"]
 
 
+@pytest.mark.slow
 def test_a_degrade_that_arrives_before_a_claim_prevents_it() -> None:
     result = play(
         Fault(AT_S, "cut", "ams", 20.0, other="fra"),
@@ -255,12 +258,14 @@ def test_nobody_takes_over_in_a_pause() -> None:
     assert all(at_s > AT_S + 15 for at_s, state in states(result) if state.term > 1)
 
 
+@pytest.mark.slow
 def test_a_primary_whose_successor_is_gone_starts_again_in_place() -> None:
     result = play(Fault(AT_S, "hang agent", "fra", 12.0), Fault(AT_S + 0.5, "kill postgres", "ams"))
     assert leaders(result) == ["ams"]
     assert gap_s(result, AT_S) < 8.0
 
 
+@pytest.mark.slow
 def test_a_promotion_that_hangs_gives_the_term_back() -> None:
     result = play(
         Fault(AT_S - 1, "stick promotion", "fra"),
@@ -269,6 +274,7 @@ def test_a_promotion_that_hangs_gives_the_term_back() -> None:
     assert leaders(result) == ["ams", "fra", "ams"]
 
 
+@pytest.mark.slow
 def test_a_standby_is_promotable_soon_after_one_loss_and_late_if_it_flaps() -> None:
     cuts = [Fault(AT_S + 8 * i, "cut", "ams", 2.6, other="fra") for i in range(3)]
     result = play(*cuts, lasts_s=60.0)
@@ -309,6 +315,7 @@ def test_the_death_of_an_agent_disturbs_nobody() -> None:
     assert gap_s(result, AT_S) < 1.5
 
 
+@pytest.mark.slow
 def test_the_death_of_a_fence_is_the_death_of_postgres_and_is_handed_over() -> None:
     result = play(Fault(AT_S, "kill fence", "ams"))
     assert gap_s(result, AT_S) < 8.0
@@ -333,6 +340,7 @@ def test_what_a_leader_acknowledged_alone_survives_a_forced_failover_beside_the_
     assert states(result)[-1][1].passed_over == ()
 
 
+@pytest.mark.slow
 def test_a_person_can_bring_back_a_primary_whose_successor_is_lost() -> None:
     """An old primary waits to compare histories with the new one, but that one is lost."""
     result = play(
@@ -349,12 +357,14 @@ def test_a_machine_that_stood_still_does_not_lead_on() -> None:
     assert leaders(result) == ["ams", "fra"]
 
 
+@pytest.mark.slow
 def test_a_starved_leader_acknowledges_nothing_after_the_claim() -> None:
     """PostgreSQL runs, but its agent and fence don't.  Only the detach stops acknowledgements."""
     result = play(Fault(AT_S, "starve", "ams", 12.0), weather=Weather(linger_s=0.6))
     assert leaders(result) == ["ams", "fra"]
 
 
+@pytest.mark.slow
 def test_a_lost_slot_is_made_again_also_in_the_term_of_the_first_copy() -> None:
     """A node that loses its slot in the term of its clone must not restart endlessly."""
     result = play(Fault(AT_S, "lose slot", "fra"))
@@ -362,6 +372,7 @@ def test_a_lost_slot_is_made_again_also_in_the_term_of_the_first_copy() -> None:
     assert states(result)[-1][1].sync == ("fra",)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", [0.0, 1.0], ids=["there", "away"])
 def test_a_standby_that_only_lacks_wal_is_copied_only_without_the_backups(away: float) -> None:
     result = play(
@@ -375,6 +386,7 @@ def test_a_standby_that_only_lacks_wal_is_copied_only_without_the_backups(away: 
     assert states(result)[-1][1].sync == ("fra",)
 
 
+@pytest.mark.slow
 def test_a_failed_rewind_is_followed_by_one_copy() -> None:
     """After a failed rewind, a node must not clone again once a clone has succeeded."""
     result = play(
@@ -390,6 +402,7 @@ def test_a_failed_rewind_is_followed_by_one_copy() -> None:
 # ------------------------------------------------------------------ the fast path (S3.1)
 
 
+@pytest.mark.slow
 def test_a_lost_host_is_replaced_as_soon_as_two_nodes_miss_it() -> None:
     result = play(Fault(AT_S, "power", "ams", 15.0))
     assert leaders(result) == ["ams", "fra"]
@@ -398,7 +411,7 @@ def test_a_lost_host_is_replaced_as_soon_as_two_nodes_miss_it() -> None:
     assert states(result)[-1][1].sync == ("ams",)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.0, 0.18, 0.36, 0.54, 0.72, 0.9])
 def test_a_last_renewal_is_not_taken_for_a_later_one(later_s: float) -> None:
     """If the witness read the last renewal 0.5 s late, it would report the loss 0.5 s late."""
@@ -431,6 +444,7 @@ def test_the_death_of_agent_and_witness_link_is_no_loss_of_the_host() -> None:
     assert "silent" in states(result)[-1][1].reason
 
 
+@pytest.mark.slow
 def test_streaming_wal_is_a_sign_of_life() -> None:
     """The leader's heartbeats and all of etcd are gone, but WAL still streams."""
     result = play(Fault(AT_S, "mute", "ams", 4.0), Fault(AT_S, "etcd all", lasts_s=3.0), lasts_s=40.0)
@@ -485,23 +499,27 @@ def test_a_hung_postmaster_is_replaced_within_eight_seconds() -> None:
     assert "leading: hung" in {each.partition(": PostgreSQL")[0] for each in rules(result, "ams")}
 
 
+@pytest.mark.slow
 def test_a_stalled_disk_is_replaced_within_eight_seconds() -> None:
     result = play(Fault(AT_S, "stall disk", "ams", 25.0), lasts_s=60.0)
     assert leaders(result) == ["ams", "fra"]
     assert began_s(result, 2) - AT_S < 8.0
 
 
+@pytest.mark.slow
 def test_a_disk_that_stalls_for_a_moment_is_waited_for() -> None:
     result = play(Fault(AT_S, "stall disk", "ams", 3.0))
     assert leaders(result) == ["ams"]
 
 
+@pytest.mark.slow
 def test_a_hung_postmaster_without_a_standby_is_left_alone() -> None:
     result = play(Fault(AT_S - 6, "power", "fra", 40.0), Fault(AT_S, "hang postmaster", "ams", 10.0))
     assert leaders(result) == ["ams"]
     assert len(list(result.history.of(BecamePrimary))) == 1
 
 
+@pytest.mark.slow
 def test_a_pause_keeps_nobody_beside_a_leader_that_was_forced() -> None:
     """ams was in mode solo and has no deadline.  It stops only when it learns of the new leader."""
     result = play(
@@ -521,6 +539,7 @@ def test_a_pause_keeps_nobody_beside_a_leader_that_was_forced() -> None:
 # ------------------------------------------------------------------ nodes come and go
 
 
+@pytest.mark.slow
 def test_a_standby_that_is_to_go_is_relieved_by_another_one() -> None:
     """The standby is removed from flightmode.toml, but streams until its machine is taken away."""
     exchange = Fault(AT_S, "exchange", "standby", 25.0)
@@ -533,6 +552,7 @@ def test_a_standby_that_is_to_go_is_relieved_by_another_one() -> None:
     assert gap_s(result, AT_S) < 0.5, "and no commit waits for that"
 
 
+@pytest.mark.slow
 def test_the_only_standby_is_not_let_go_before_another_one_is_there() -> None:
     exchange = Fault(AT_S, "exchange", "fra", 25.0)
     result = play(exchange)

@@ -1,5 +1,7 @@
 """A fence that does not answer."""
 
+import pytest
+
 from simulator import regression_plans
 from simulator.fault import Fault
 from simulator.history import StateChanged
@@ -7,6 +9,7 @@ from simulator.run import run
 from tests.simulation.stories import play, story
 
 
+@pytest.mark.slow
 def test_a_leader_alone_whose_fence_hangs_goes_on_to_renew_while_its_standby_returns() -> None:
     """Adding the standby now would fail the invariant check (FM698), and block the renewals too."""
     plan = regression_plans.load(regression_plans.KEPT / "a-standby-returns-while-the-fence-hangs.json")

@@ -21,6 +21,7 @@ def test_one_kind_of_decay_rings_in_time(name: str) -> None:
     assert any(not each.no_gos for each in history.boardings)
 
 
+@pytest.mark.slow
 def test_a_healthy_year_has_no_alarm() -> None:
     history = run_years(draw_plan(0, 365))
     assert find_violations(history) == []

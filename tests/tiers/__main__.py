@@ -51,14 +51,17 @@ def _by_file(workers: int) -> tuple[str, ...]:
 
 _BY_CASE = ("--numprocesses=logical", "--dist=load", "--maxschedchunk=1")
 _SERVERS = ("tests/integration", "tests/contract")
-_NOT_UNIT = tuple(f"--ignore={folder}" for folder in (*_SERVERS, SIMULATION, "tests/house", "tests/hosts"))
+_COMMANDS = ("tests/unit/cli", "tests/unit/operations", "tests/unit/parts")
+"""About half of the unit tests' time."""
+_NOT_UNIT = tuple(f"--ignore={folder}" for folder in (*_SERVERS, *_COMMANDS, SIMULATION, "tests/house", "tests/hosts"))
 CORE_PARTS = (
     Part("servers", ("-m", "core and not alone", *_SERVERS, *_by_file(3)), is_in_memory=True),
-    Part("unit", ("-m", "core", *_NOT_UNIT, *_by_file(2)), is_beside=True, is_in_memory=True),
+    Part("unit", ("-m", "core", *_NOT_UNIT), is_beside=True, is_in_memory=True),
+    Part("commands", ("-m", "core", *_COMMANDS), is_beside=True, is_in_memory=True),
     # The simulator's time is virtual, so it can wait for a free core for minutes.
     Part("simulation", ("-m", "core", SIMULATION, "--timeout=900"), is_filler=True),
-    Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
     Part("house", ("-m", "core", "tests/house", "--timeout=900"), is_filler=True),
+    Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
 )
 """For two cores. Each worker imports all files of its part, so several small parts cost less than a large one."""
 _PARALLEL_MARKS = f"{EXTENDED} and {PARALLEL} and not {WEEKLY}"
@@ -76,7 +79,11 @@ ALL_PARTS = (_SERIAL_PART, *STORY_PARTS, *_PARALLEL_PARTS, _WEEKLY_PART, *CORE_P
 RELEASE_PARTS = (Part("stories", release.TESTS),)
 """It has the name of a part of `ALL_PARTS`, so that `--all` takes over its results."""
 _IN_A_SLICE = ("-m", f"not core and not long and not {WEEKLY}")
-_IN_EACH_SLICE = (f"{SIMULATION}test_seeds.py", f"{SIMULATION}backups/test_backup_seeds.py")
+_IN_EACH_SLICE = (
+    f"{SIMULATION}test_seeds.py",
+    f"{SIMULATION}backups/test_backup_seeds.py",
+    "tests/house/test_shellcheck.py",
+)
 
 
 def _build_parser() -> argparse.ArgumentParser:

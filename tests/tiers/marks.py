@@ -48,6 +48,11 @@ def every_other_in_core(values: Iterable[object]) -> list[object]:
     return [pytest.param(value, marks=pytest.mark.slow) if index % 2 else value for index, value in enumerate(values)]
 
 
+def sample_in_core(values: Iterable[object], *core: object) -> list[object]:
+    """Return the cases of a sweep whose first one shows little. Those in `core` are core, and the others `slow`."""
+    return [value if value in core else pytest.param(value, marks=pytest.mark.slow) for value in values]
+
+
 def may_have_core_tests(file: str, source: str) -> bool:
     """Judge a test file by its `pytestmark`, without the cost of importing it."""
     marks = re.findall(r"pytest\.mark\.(\w+)", " ".join(_MARKS_OF_A_FILE.findall(source)))

@@ -6,6 +6,7 @@ The tests of a subject belong in folders of its name, such as `tests/unit/backup
 
 from collections.abc import Mapping, Set
 from fnmatch import fnmatchcase
+from functools import cache
 from pathlib import Path
 
 from tests.tiers.durations import Seconds
@@ -90,15 +91,16 @@ def list_files(subject: str, root: Path) -> list[str]:
     return [file for file in list_test_files(root) if any(matches(file, pattern) for pattern in patterns)]
 
 
-def list_test_files(root: Path) -> list[str]:
-    return sorted(str(path.relative_to(root)) for path in (root / "tests").rglob("test_*.py"))
+@cache
+def list_test_files(root: Path) -> tuple[str, ...]:
+    return tuple(sorted(str(path.relative_to(root)) for path in (root / "tests").rglob("test_*.py")))
 
 
 def matches(file: str, pattern: str) -> bool:
     """Return whether a pattern of `SUBJECTS` names this file."""
     if "/" in pattern:
         return fnmatchcase(file, f"*/{pattern}*")
-    return file.count("/") == 2 and fnmatchcase(Path(file).name, f"test_{pattern}.py")
+    return file.count("/") == 2 and fnmatchcase(file.rpartition("/")[2], f"test_{pattern}.py")
 
 
 def describe_all(root: Path, seconds: Seconds) -> str:

@@ -38,6 +38,7 @@ async def test_who_is_cancelled_leaves_no_program_behind(tmp_path: Path) -> None
     until_blocking(lambda: not is_alive(child))
 
 
+@pytest.mark.slow
 async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path) -> None:
     """On a busy machine the program has children before asyncio has connected its pipes."""
     note = tmp_path / "child"
@@ -51,6 +52,7 @@ async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path
     until_blocking(lambda: not is_alive(child_in(note)))
 
 
+@pytest.mark.slow
 async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> None:
     note = tmp_path / "child"
     within_s = 0.25

@@ -111,6 +111,7 @@ def brought(nodes: Nodes, *plans: HostPlan, during_flight: bool = False) -> list
     return begun
 
 
+@pytest.mark.slow
 def test_a_provision_that_changes_something_waits_for_the_landing(nodes: Nodes) -> None:
     takes_off(nodes)
     with pytest.raises(RequestWrong, match="operator is flying"):
@@ -119,11 +120,13 @@ def test_a_provision_that_changes_something_waits_for_the_landing(nodes: Nodes) 
     assert brought(nodes, TO_DO, during_flight=True) == ["write a file"]
 
 
+@pytest.mark.slow
 def test_a_provision_begins_while_nobody_flies(nodes: Nodes) -> None:
     add_owner(nodes)
     assert brought(nodes, TO_DO) == ["write a file"]
 
 
+@pytest.mark.slow
 def test_a_first_provision_is_not_asked_about_a_flight_that_nobody_can_know_of(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,6 +141,7 @@ def test_a_first_provision_is_not_asked_about_a_flight_that_nobody_can_know_of(
 # ------------------------------------------------------------------------- the landing
 
 
+@pytest.mark.slow
 def test_a_landing_without_a_report_can_be_typed_again(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -159,6 +163,7 @@ def test_a_landing_without_a_report_can_be_typed_again(
     assert "could not save anything for 60.0 s" in ran.out
 
 
+@pytest.mark.slow
 def test_land_and_alerts_speak_of_an_outage_that_has_just_ended_in_the_past(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +199,7 @@ def test_land_does_not_say_that_customers_noticed_nothing_if_nobody_looked(
     assert "noticed nothing" not in shown
 
 
+@pytest.mark.slow
 def test_land_does_not_call_all_well_below_an_open_alert(nodes: Nodes, capsys: pytest.CaptureFixture[str]) -> None:
     filling = AlertSignal("FM971", "fra", AlertLevel.WARNING, "", "The disk of fra fills up.", "x")
     nodes.write(
@@ -210,6 +216,7 @@ def test_land_does_not_call_all_well_below_an_open_alert(nodes: Nodes, capsys: p
     assert "now: your customers are served, but an alert is still open" in shown
 
 
+@pytest.mark.slow
 def test_an_alert_book_that_no_steward_keeps_up_is_no_proof_of_calm(
     nodes: Nodes, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -226,6 +233,7 @@ async def _no_answer(*_: object) -> None:
     raise StoreUnknown("etcd did not answer")
 
 
+@pytest.mark.slow
 def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
     nodes: Nodes, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -252,6 +252,7 @@ async def test_pushover_forgets_old_receipts_and_the_new_ones_still_count() -> N
         await pushover.close()
 
 
+@pytest.mark.slow
 async def test_a_channel_without_a_button_gets_the_link() -> None:
     got: list[dict[str, str]] = []
     provider = NtfyServer()

@@ -196,6 +196,7 @@ async def test_a_login_page_is_no_sign_of_a_heartbeat(headers: dict[str, str], k
     assert (outcome == ("", "")) is arrives
 
 
+@pytest.mark.slow
 async def test_it_reports_failure_while_every_address_answers_410(tmp_path: Path) -> None:
     """No message is due, so only the nodes' own tries can show it."""
     service = Service()

@@ -70,6 +70,7 @@ async def test_each_target_gets_the_alarm_and_any_of_them_can_answer() -> None:
         await chats.close()
 
 
+@pytest.mark.slow
 async def test_each_topic_of_ntfy_gets_the_alarm_and_all_answer_on_the_first() -> None:
     server = NtfyServer()
     async with server.serve() as url:

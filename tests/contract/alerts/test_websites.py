@@ -151,6 +151,7 @@ def _no_cas(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", "/dev/null")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_cas")
 async def test_a_site_that_fails_hurts_until_it_answers_again(site: Site) -> None:
     assert await hurt_at(site, lambda now_s: 1 <= now_s < 40, 60) == [25, 30, 35, 40]
@@ -163,6 +164,7 @@ async def test_a_site_that_fails_most_requests_hurts(site: Site) -> None:
     assert hurt[-4:] == [40, 45, 50, 55]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_cas")
 async def test_a_deploy_and_some_lost_requests_hurt_nobody(site: Site) -> None:
     assert await hurt_at(site, lambda now_s: 10 <= now_s <= 20 or now_s == 40, 60) == []

@@ -294,6 +294,7 @@ async def test_a_stored_segment_can_be_fetched_also_while_the_server_is_down(sce
         await scene.archive.fetch_segment(name, room / "damaged", checksum)
 
 
+@pytest.mark.slow
 async def test_another_content_under_a_known_name_is_refused(scene: Scene) -> None:
     await scene.archive.prepare()
     name = await scene.switched()
@@ -359,6 +360,7 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
     assert (into / "PG_VERSION").read_text().strip() == "15"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scene", ["memory", pytest.param("directory", marks=pytest.mark.slow), *with_newest("directory")], indirect=True
 )
@@ -438,6 +440,7 @@ async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene:
     assert len((await scene.archive.read_contents()).usable_backups) == 1
 
 
+@pytest.mark.slow
 async def test_another_cluster_of_the_same_name_is_refused(scene: Scene) -> None:
     await scene.archive.prepare()
     other = await scene.other()

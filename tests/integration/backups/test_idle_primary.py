@@ -11,7 +11,7 @@ from flightmode.postgres.wal.waldump import SegmentReader
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.postgres_server import Machine, need
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.mark.parametrize(

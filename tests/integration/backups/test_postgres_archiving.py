@@ -6,7 +6,7 @@ from flightmode.model.wal.lsn import Lsn
 from flightmode.postgres.wal.position_and_retention_slot import HOLD, LocalWal
 from tests.integration.postgres_server import Machine, Node
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 async def held(node: Node) -> Lsn | None:

@@ -13,7 +13,7 @@ from flightmode.model.postgres.postgres_state import PostgresRole
 from tests.integration.postgres_server import Machine, need
 from tests.integration.second_cluster_setup import Site
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(400), pytest.mark.slow]
 
 
 @dataclass
@@ -69,7 +69,6 @@ async def test_an_exercise_leaves_production_s_backups_alone(scene: Scene) -> No
     assert await later.notes_at(None, "main") == ["before", "after"]
 
 
-@pytest.mark.slow
 async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> None:
     first, second, third = scene.production, scene.second, scene.third
     await first.note("one")
@@ -106,7 +105,6 @@ async def test_each_disaster_keeps_the_rows_of_the_one_before(scene: Scene) -> N
         third.restoring()[1].check_in_place_restore(middle_s)
 
 
-@pytest.mark.slow
 async def test_unreadable_wal_fails_the_restore_and_leaves_no_database(scene: Scene) -> None:
     production, new = scene.production, scene.second
     await production.note("one")

@@ -193,6 +193,7 @@ async def test_the_third_failure_is_reported(visit):
     assert (done.outcome, done.counts["reports"]) == ((500, 3, 0), 1)
 
 
+@pytest.mark.slow
 async def test_later_middleware_and_a_lazy_template_belong_to_the_request(visit):
     assert (await visit("atomic", ["write"], before="fail")).outcome == (200, 2, 1)
     assert (await visit("atomic", ["write"], after="fail")).outcome == (500, 1, 1)
@@ -220,6 +221,7 @@ def upload(content):
     return form
 
 
+@pytest.mark.slow
 async def test_the_second_run_gets_the_whole_body_and_no_session_or_message_of_the_first(visit):
     body = b"".join(b"line %d\n" % each for each in range(30_000))
     for options in ({"data": body}, {"data": body, "lines": ""}, {"data": upload(body)}):
@@ -234,6 +236,7 @@ async def test_a_large_upload_arrives_whole_but_is_not_repeated(visit):
     assert (await visit("atomic", ["write", "fail"], data=upload(body))).outcome == (500, 1, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("visit", ["asgi"], indirect=True)
 async def test_django_still_refuses_a_large_body_without_a_length(visit):
     async def send_chunks():

@@ -235,6 +235,7 @@ def ask(stage: Stage, database: str) -> object:
         return client.execute("SELECT 1").fetchone()
 
 
+@pytest.mark.slow
 def test_an_unknown_database_is_not_paused():
     with staged(databases={"postgres": {}}) as stage, stage.console() as console:
         with pytest.raises(errors.InvalidCatalogName):
@@ -245,6 +246,7 @@ def test_an_unknown_database_is_not_paused():
         assert row["items"] == 1
 
 
+@pytest.mark.slow
 def test_pitfall_48_reload_takes_other_settings_and_drops_nobody():
     limits: dict[str, object] = {"max_clients": 2}
     with staged(limits=limits) as stage, stage.connect() as client, stage.console() as console:
@@ -267,12 +269,14 @@ def shown(console: Any, key: str) -> object:
     return console.one("SHOW CONFIG", key=key)["value"]
 
 
+@pytest.mark.slow
 def test_reload_is_asked_of_the_launcher():
     with staged() as stage, stage.console() as console:
         console("RELOAD")
         until_blocking(lambda: "reload_asked" in stage.proxy.log_tail(), "it hears")
 
 
+@pytest.mark.slow
 def test_reload_gives_other_settings_to_new_servers():
     with staged() as stage, stage.connect() as client, stage.console() as console:
         client.execute("SELECT 1")
@@ -282,6 +286,7 @@ def test_reload_gives_other_settings_to_new_servers():
         assert client.execute("SHOW work_mem").fetchone() == ("7MB",)
 
 
+@pytest.mark.slow
 def test_drain_sends_each_client_away_between_two_transactions():
     with staged(shards=2) as stage, stage.console() as console:
         idle, busy = stage.connect(), stage.connect()
@@ -299,6 +304,7 @@ def test_drain_sends_each_client_away_between_two_transactions():
         assert console.one("SHOW STATE", key="draining")["value"] == "yes"
 
 
+@pytest.mark.slow
 def test_drain_does_not_wait_for_ever():
     with staged() as stage, stage.console() as console, stage.connect() as busy:
         busy.execute("BEGIN")
@@ -308,6 +314,7 @@ def test_drain_does_not_wait_for_ever():
             busy.execute("SELECT 1")
 
 
+@pytest.mark.slow
 def test_one_client_is_sent_away_by_its_number():
     with staged(shards=2) as stage, stage.connect() as client, stage.console() as console:
         clients = [stage.connect(application_name=f"n{number}") for number in range(6)]
@@ -346,6 +353,7 @@ def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
         assert direct.execute("SELECT count(*) FROM written").fetchone() == (0,)
 
 
+@pytest.mark.slow
 def test_the_console_has_another_name_for_tools_that_know_it_by_one():
     admin = {"users": ["postgres"], "names": ["pgbouncer"]}
     with (

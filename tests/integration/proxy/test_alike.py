@@ -30,6 +30,7 @@ def made() -> Iterator[Scene]:
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(1, 9), pytest.param(range(9, 60), marks=pytest.mark.slow)], ids=["few", "many"]
 )
@@ -42,6 +43,7 @@ def test_random_sessions_are_answered_as_by_postgres(made: Scene, seeds: range):
     assert made.counts["cancels"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [range(len(SUBJECTS)), pytest.param(range(10, 100), marks=pytest.mark.slow)], ids=["few", "many"]
 )
@@ -55,6 +57,7 @@ def test_a_client_that_connects_after_a_migration_is_answered_as_a_new_connectio
     assert made.counts["sequences"] > 10 * len(seeds), "too few requests were judged"
 
 
+@pytest.mark.slow
 def test_a_difference_between_migrations_is_found_and_made_small(made: Scene):
     same = Request(0, "SELECT 1", "simple", is_in_block=False)
     differs = Request(1, "SELECT pg_backend_pid()", "prepared", is_in_block=True)
@@ -105,6 +108,7 @@ def test_a_held_cursor_causes_no_warning(made: Scene):
     assert made.play(queries("DECLARE h CURSOR WITH HOLD FOR SELECT 1", "FETCH 1 FROM h")) is None
 
 
+@pytest.mark.slow
 def test_a_bind_between_two_errors_does_not_run_a_skipped_statement(made: Scene):
     fails_late = parse("SELECT 1 / length(pg_sleep(0.3)::text)") + bind() + execute()
     with client(made.stage.proxy.port, database="servers_1") as wire:

@@ -61,7 +61,7 @@ def test_a_client_binds_to_a_certificate_of_any_hash(signed: str):
             assert client.execute("SELECT 1").fetchone() == (1,)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("groups", "chosen"), [("X25519:P-256:P-384", "X25519"), ("P-256:P-384", "prime256v1")])
 def test_the_handshake_uses_the_key_that_the_client_has_sent(groups: str, chosen: str):
     """Any other group would cost each login a second ClientHello."""
@@ -72,6 +72,7 @@ def test_the_handshake_uses_the_key_that_the_client_has_sent(groups: str, chosen
     assert chosen in next(line for line in transcript.splitlines() if "Temp Key:" in line)
 
 
+@pytest.mark.slow
 def test_a_certificate_without_a_hash_of_its_own_is_not_offered_to_bind_to():
     with staged(client_tls=lambda base: certificate(base / "door.crt", NO_HASH), auth=by_password) as stage:
         wanted = {"sslmode": "require", "password": "any"}
@@ -81,7 +82,7 @@ def test_a_certificate_without_a_hash_of_its_own_is_not_offered_to_bind_to():
             stage.connect(channel_binding="require", **wanted)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", SIGNED)
 def test_we_bind_to_a_servers_certificate_of_any_hash(signed: str):
     with room("fm-binding-") as base, ExitStack() as stack:

@@ -81,6 +81,7 @@ def compare_reset(stage: Stage, reset: str) -> None:
             assert own.ask(query(LOOK)) == twin.ask(query(LOOK)), statements
 
 
+@pytest.mark.slow
 def test_a_reset_that_the_library_cannot_follow_fails_once_and_is_exact_afterwards() -> None:
     with staged(pool_size=1) as stage:
         stage.server.sql(SCHEMA)
@@ -181,6 +182,7 @@ def test_without_the_library_a_reset_returns_to_the_startup_value_too() -> None:
             assert words([wire.next()]) == ["55P02"]
 
 
+@pytest.mark.slow
 def test_without_the_library_the_state_of_a_default_reaches_no_other_client() -> None:
     with (
         staged(server_library=False, pool_size=1) as plain,

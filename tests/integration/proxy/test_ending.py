@@ -15,10 +15,7 @@ from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.takeover_setup import Hall, count, hall
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
-pytestmark = [
-    pytest.mark.integration,
-    needs_servers,
-]
+pytestmark = [pytest.mark.integration, needs_servers, pytest.mark.slow]
 
 ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
@@ -54,7 +51,6 @@ def in_thread(client: psycopg.Connection[Any], sql: str) -> tuple[threading.Thre
     return thread, told
 
 
-@pytest.mark.slow
 def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
     """An operator restarts the proxy because the application hangs during a failover."""
     with hall() as here:

@@ -197,7 +197,7 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
         assert {made.counted(who) for who in ("transaction", "afterwards")} == {0}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["fast", "immediate"])
 async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str):
     """The proxy is not told of the shutdown.
@@ -237,6 +237,7 @@ async def test_what_only_looks_like_a_read_does_not_write_twice():
         assert made.counted("after") == 1
 
 
+@pytest.mark.slow
 async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
     """The rerun is read-only, so a pipelined write must wait until it has finished."""
     with stage() as made:

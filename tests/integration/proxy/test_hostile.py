@@ -77,7 +77,7 @@ GREETINGS = {
 }
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("greeting", GREETINGS)
 @also_timed(4)
 def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(greeting: str, real: Flightmode, limit_s: float):
@@ -101,6 +101,7 @@ def test_a_login_may_take_as_long_as_a_burst_from_a_busy_application(real: Fligh
             assert wire.next()[0] == "R"
 
 
+@pytest.mark.slow
 def test_pitfall_34_a_login_byte_by_byte_is_closed_by_its_deadline(real: Flightmode):
     """Each byte comes in time, but the whole packet would take a minute."""
     told, pause_s = b"nothing", 0.05
@@ -223,6 +224,7 @@ def test_a_thousand_half_open_clients_are_gone_after_their_deadline(real: Flight
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.slow
 def test_a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_room_for_others():
     with room("fm-hostile-") as base, ExitStack() as stack:
         server = Server(base, "ams")
@@ -359,6 +361,7 @@ def test_pitfall_47_a_server_whose_message_has_no_end_is_given_up(tag: str):
         assert resident_kb(made) - before_kb < 5000
 
 
+@pytest.mark.slow
 def test_pitfall_47_a_long_notice_goes_on_in_parts():
     notice = frame(b"N", b"SNOTICE\0C00000\0M" + b"x" * 8_000_000 + b"\0\0")
     answer = notice + frame(b"C", b"DO\0") + READY_IDLE
@@ -381,6 +384,7 @@ def test_pitfall_54_a_server_that_stops_inside_a_row_never_makes_an_error_a_part
         assert got.endswith(bytes(1000)), "the row, and nothing behind it"
 
 
+@pytest.mark.slow
 @also_timed(5)
 def test_a_server_that_accepts_and_says_nothing_costs_a_deadline_and_no_more(limit_s: float):
     with (
@@ -396,6 +400,7 @@ def test_a_server_that_accepts_and_says_nothing_costs_a_deadline_and_no_more(lim
         wire.socket.close()
 
 
+@pytest.mark.slow
 def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
     def talkative(wire: Wire, _: Sham) -> None:
         while True:
@@ -414,6 +419,7 @@ def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
         assert resident_kb(made) - before_kb < 10_000
 
 
+@pytest.mark.slow
 def test_a_read_that_kills_every_server_is_not_run_for_ever():
     runs = []
     baseline = b"baseline 0 0 ok"
@@ -439,6 +445,7 @@ def test_a_read_that_kills_every_server_is_not_run_for_ever():
             runs.clear()
 
 
+@pytest.mark.slow
 def test_a_server_that_dies_of_its_clients_settings_is_not_asked_without_end():
     def fragile(wire: Wire, _: Sham) -> None:
         while wire.next()[0] != "Q":
@@ -531,6 +538,7 @@ def test_pitfall_52_a_primary_that_refuses_a_write_is_none_of_our_affair():
         assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["25006", "I"]
 
 
+@pytest.mark.slow
 def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_through():
     """While the cancel's connection is open, it could still hit the next client's statement."""
     asked = threading.Event()

@@ -9,7 +9,7 @@ from bench.harness.postgres_servers import Server
 from tests.integration.proxy.stage import Stage, reloaded, staged
 from tests.wait import WAIT_S, until_blocking
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def sessions(server: Server, database: str) -> int:
@@ -57,7 +57,6 @@ def test_a_statement_that_wants_a_database_for_itself_gets_it():
                 client.execute("DROP DATABASE shop")
 
 
-@pytest.mark.slow
 def test_tenants_are_served_who_are_more_than_the_server_takes():
     """Each tenant has its own database, and the proxy keeps an idle server for each."""
     tenants = 20

@@ -90,6 +90,7 @@ def test_a_statement_without_a_name_is_what_it_was_when_the_next_was_lost(stage:
         assert second.ask(WHO) == ["T", "postgres", "SELECT 1", "I"]
 
 
+@pytest.mark.slow
 def test_a_server_keeps_no_more_statements_than_it_may_also_after_errors() -> None:
     pool = {"pool_mode": "transaction", "pool_size": 1}
     with (
@@ -184,6 +185,7 @@ def test_a_pool_of_a_driver_leaves_what_a_failover_has_ended(stage: Stage):
         assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
 
 
+@pytest.mark.slow
 def test_a_statement_without_a_name_outlives_what_is_put_back_for_its_client() -> None:
     pool = {"pool_mode": "session", "pool_size": 1}
     with (
@@ -197,6 +199,7 @@ def test_a_statement_without_a_name_outlives_what_is_put_back_for_its_client() -
         assert wire.ask(query("SHOW work_mem"))[1] == "5MB"
 
 
+@pytest.mark.slow
 def test_who_is_sent_away_in_the_middle_of_a_row_gets_no_error_as_a_part_of_it(stage: Stage):
     rows = "COPY (SELECT repeat('x', 2000000) FROM generate_series(1, 20)) TO STDOUT"
     with client(stage.proxy.port) as wire:

@@ -183,6 +183,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
             assert stranger.is_asked() == "SCRAM", "those who are new go where the primary is"
 
 
+@pytest.mark.slow
 def test_provision_sees_that_a_proxy_behind_a_balancer_serves():
     with room("fm-logins-") as base:
         proxy = Flightmode(Front(base, {"ams": 1}, "ams"), proxy_protocol=True)
@@ -228,6 +229,7 @@ def test_where_a_rule_says_md5_a_stranger_is_asked_as_users_with_secrets_of_scra
             assert client.is_asked() == "md5"
 
 
+@pytest.mark.slow
 def test_a_stranger_gets_the_same_salt_from_all_proxies_and_after_a_restart():
     def salts(word: str) -> set[str]:
         found = set()

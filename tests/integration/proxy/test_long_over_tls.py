@@ -92,7 +92,7 @@ def both() -> Iterator[tuple[Flightmode, Road]]:
         yield made
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("length", LONG)
 def test_an_answer_that_is_read_late_is_read_whole(both: tuple[Flightmode, Road], length: int):
     proxy, _ = both

@@ -41,6 +41,7 @@ def test_an_unnamed_statement_that_is_long_is_forgotten_when_it_has_run(stage: S
         assert one.ask(extended(long))[-2:] == ["SELECT 1", "I"]
 
 
+@pytest.mark.slow
 def test_who_prepares_for_ever_and_closes_nothing_is_ended():
     with staged(limits={"memory_mb": 8}) as stage, client(stage.proxy.port) as one:
         for number in range(100):

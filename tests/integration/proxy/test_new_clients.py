@@ -324,6 +324,7 @@ def test_a_former_superuser_cannot_become_another_user(app: Application) -> None
     assert app.proxied("SET SESSION AUTHORIZATION postgres") == ["42501", "I"]
 
 
+@pytest.mark.slow
 def test_a_new_server_does_not_hide_that_the_others_have_old_defaults() -> None:
     with staged(pool_size=2) as stage, stage.connect() as busy:
         with busy.transaction():

@@ -19,10 +19,7 @@ from tests.unit.proxy.cluster_watch_setup import CLUSTER, Listener
 from tests.unit.views import POLICY, STATE, member
 from tests.wait import WAIT_S, until
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(not ETCD, reason="no etcd"),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(not ETCD, reason="no etcd"), pytest.mark.slow]
 
 
 async def leads(store: Store, name: str, term: int) -> None:

@@ -99,6 +99,7 @@ def test_a_new_secret_of_a_database_is_used_after_a_reload():
         stage.connect().close()
 
 
+@pytest.mark.slow
 def test_who_replicates_does_so_as_the_databases_own_user():
     databases = {"postgres": {"user": "shared"}}
     with staged(settings="wal_level = logical\n", databases=databases, times=SLOW_LOGINS) as stage:
@@ -107,12 +108,14 @@ def test_who_replicates_does_so_as_the_databases_own_user():
             assert replica.execute("SELECT current_user").fetchone() == ("shared",)
 
 
+@pytest.mark.slow
 def test_servers_of_a_databases_own_user_are_there_before_any_client():
     database = {"user": "postgres", "min_pool_size": 3}
     with staged(databases={"postgres": database, "*": {}}) as stage:
         until_blocking(lambda: stage.sql(SERVERS.format("postgres")), "three are open", equals=4)
 
 
+@pytest.mark.slow
 def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
     with (
         staged(users={"app": {"max_servers": 2}}, times=SLOW_LOGINS) as stage,
@@ -140,6 +143,7 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
         until_blocking(lambda: stage.sql(SERVERS.format("app")), "two are left", equals=2)
 
 
+@pytest.mark.slow
 def test_a_user_has_a_pool_of_its_own_size():
     with staged(users={"app": {"pool_size": 1}}, times=SLOW_LOGINS) as stage, ExitStack() as stack:
         stage.server.sql("CREATE ROLE app LOGIN")
@@ -170,6 +174,7 @@ def test_where_it_says_md5_a_secret_of_scram_is_asked_for_by_scram():
                 stage.connect(user=user, password="wrong")
 
 
+@pytest.mark.slow
 def test_the_console_lists_who_is_at_it():
     with staged() as stage, stage.console(application_name="me") as console:
         row = console.one("SHOW CLIENTS", application_name="me")
@@ -179,6 +184,7 @@ def test_the_console_lists_who_is_at_it():
         until_blocking(lambda: len(console("SHOW CLIENTS")), "the other has left", equals=1)
 
 
+@pytest.mark.slow
 def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
     own = {"app": {"idle_in_transaction_s": 0.3}}
     with ThreadPoolExecutor(1) as beside, staged(users=own, times={"query_s": NEVER_S}) as stage:
@@ -202,6 +208,7 @@ def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
             assert other.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_a_user_waits_for_a_server_no_longer_than_its_own_limit():
     with staged(users={"app": {"pool_size": 1}}) as stage:
         stage.server.sql("CREATE ROLE app LOGIN")

@@ -16,7 +16,7 @@ from flightmode.model.app.app_paths import WEB_UNIT, WORKER_PREFIX, worker_unit
 from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
 from tests.wait import until_blocking
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 WORKER = worker_unit("mail")
 POOL_SIZE = 10
@@ -89,7 +89,6 @@ def test_a_page_is_answered_while_workers_hold_the_whole_pool(site: Site) -> Non
         assert site.count("cl_waiting") == CLIENTS - POOL_SIZE
 
 
-@pytest.mark.slow
 @pytest.mark.timing
 def test_pages_are_several_times_faster_beside_workers_than_beside_other_clients(site: Site) -> None:
     medians_s = {}

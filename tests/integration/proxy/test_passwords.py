@@ -69,6 +69,7 @@ def test_a_password_that_was_changed_in_the_list_serves_who_is_in_already():
             assert other.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_whose_password_only_its_client_knows_is_sent_to_log_in_anew_when_it_was_changed():
     with (
         listing(scram_secret("old")) as (stage, console),

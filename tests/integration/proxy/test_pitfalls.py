@@ -319,6 +319,7 @@ def another(stage: Stage, files: int = 0, **changed: object) -> Iterator[Stage]:
         yield Stage(stage.server, proxy)
 
 
+@pytest.mark.slow
 def test_pitfall_25_a_cancel_finds_its_client_at_whichever_shard_it_is(stage: Stage):
     with another(stage, shards=3) as made:
         for _ in range(6):
@@ -385,6 +386,7 @@ def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: St
         assert found == "1" or time.monotonic() - sent_s >= 1, number
 
 
+@pytest.mark.slow
 @also_timed(6)
 def test_pitfall_04_a_server_that_never_takes_the_settings_holds_nobody_for_ever(stage: Stage, limit_s: float):
     with client(stage.port) as wire:
@@ -527,6 +529,7 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_gets_no_unconfirmed_com
         assert [tag for tag, _ in wire.until_ready()] == ["N", "C", "Z"]
 
 
+@pytest.mark.slow
 def test_pitfall_47_a_long_row_goes_through_in_parts(stage: Stage):
     with driver(stage) as connection:
         long = "x" * 5_000_000
@@ -553,6 +556,7 @@ def _comes_in(stage: Stage) -> bool:
         return False
 
 
+@pytest.mark.slow
 def test_pitfall_56_who_waits_and_gets_nothing_hears_why_and_stays(stage: Stage):
     with driver(stage) as holder, client(stage.port) as wire:
         holder.execute("BEGIN")

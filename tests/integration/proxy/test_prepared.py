@@ -40,6 +40,7 @@ with psycopg.connect(sys.argv[1], autocommit=True) as connection:
 """
 
 
+@pytest.mark.slow
 def test_pitfall_10_psycopg_on_an_old_libpq_outgrows_its_cache_in_a_pipeline(stage: Stage):
     """The pure Python psycopg loads the system's libpq, which can't close a statement before 17."""
     address = f"host={HOST} port={stage.proxy.port} user=postgres"

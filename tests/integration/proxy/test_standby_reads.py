@@ -130,6 +130,7 @@ def test_without_a_standby_the_primary_serves(pair: Pair):
         until_blocking(lambda: not is_at_standby(reader), "there is none")
 
 
+@pytest.mark.slow
 def test_a_standby_that_only_this_machine_does_not_reach_is_done_without(pair: Pair):
     """The topology lists the standby as healthy all the time."""
     with pair.connect("target=standby") as reader:
@@ -163,6 +164,7 @@ def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(
         assert answer.result(timeout=WAIT_S).fetchone() == (False, True)
 
 
+@pytest.mark.slow
 def test_old_data_are_given_without_a_primary_to_who_takes_them_and_are_named(pair: Pair):
     with (
         pair.connect("target=standby", "stale_ok=on") as takes,

@@ -83,6 +83,7 @@ def test_a_date_style_without_its_order_keeps_the_order_that_held(stage: Stage):
             assert third.execute("SHOW DateStyle").fetchone() == ("SQL, MDY",)
 
 
+@pytest.mark.slow
 def test_who_wants_a_primary_is_told_of_one_whatever_server_logged_in_last():
     settings = "max_wal_senders = 5\n"
     with staged(settings=settings) as stage, ExitStack() as stack:
@@ -109,6 +110,7 @@ def test_who_wants_a_primary_is_told_of_one_whatever_server_logged_in_last():
         stage.connect(target_session_attrs="read-write").close()
 
 
+@pytest.mark.slow
 def test_who_wants_a_primary_can_read_during_a_full_disk_and_write_after_it():
     setting = "default_transaction_read_only"
     with staged(settings=f"{setting} = on\n") as stage:

@@ -91,6 +91,7 @@ def test_clients_go_over_with_all_that_they_have(shards: int):
         assert here.connect().execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_who_is_in_a_transaction_ends_it_where_it_began_and_follows():
     with hall() as here:
         old = here.proxy()
@@ -193,6 +194,7 @@ def test_who_has_something_at_its_server_stays_until_it_leaves():
         assert pinned.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_a_heir_that_dies_leaves_every_client_where_it_was():
     with hall() as here:
         old = here.proxy()

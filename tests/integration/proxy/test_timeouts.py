@@ -34,6 +34,7 @@ def ended_with(stage: Stage, *statements: str) -> str:
     return fields(body)["C"]
 
 
+@pytest.mark.slow
 def test_an_idle_client_is_ended_with_a_code_of_its_own(stage: Stage):
     assert ended_with(stage, "SELECT 1") == "57P05"
 

@@ -47,6 +47,7 @@ def test_no_rule_is_broken(seed: int) -> None:
     assert run(plan_of(seed)).violations == [], f"python -m simulator.backups --seed {seed} --trace"
 
 
+@pytest.mark.slow
 def test_the_same_plan_gives_the_same_facts() -> None:
     kinds = ("storage_refuses", "failover", "restore_in_place")
     short = Plan(7, tuple(Step(each, 1, 10.0) for each in kinds))

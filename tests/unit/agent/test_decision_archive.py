@@ -50,6 +50,7 @@ def test_an_action_is_kept_although_the_rule_and_the_term_stay() -> None:
     assert 50 in select_times(*map(quiet, range(50)), acts)
 
 
+@pytest.mark.slow
 def test_a_night_of_retries_costs_little_and_hides_no_other_failover() -> None:
     retries = [promotion(at_s, error="FM200: no") for at_s in range(0, 8 * 3600, 10)]
     times = select_times(*retries, promotion(8 * 3600, term=6, error="FM200: no"))
@@ -80,6 +81,7 @@ def test_why_shows_a_failover_that_the_journal_has_lost(tmp_path: Path, monkeypa
     assert "promote" in [decision["rule"] for decision in decisions]
 
 
+@pytest.mark.slow
 def test_the_oldest_changes_go_first_also_across_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(decision_archive, "_FILE_BYTES", 30_000)
     monkeypatch.setattr(decision_archive, "_COMPRESSED_BYTES", 10_000)

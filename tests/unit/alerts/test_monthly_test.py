@@ -85,6 +85,7 @@ async def test_each_person_is_tested_once_a_month_by_day_and_on_a_day_of_their_o
     }
 
 
+@pytest.mark.slow
 async def test_a_new_phone_is_noticed_and_the_deputy_is_told(months: Months) -> None:
     months.answering = [months.night.anna]
     await months.passes(10 * DAY_S)
@@ -115,6 +116,7 @@ async def test_a_lone_owner_hears_of_it_at_their_other_address_and_from_the_hear
     assert not months.is_unheard
 
 
+@pytest.mark.slow
 async def test_a_flight_ends_the_test_until_the_landing(months: Months) -> None:
     months.answering = []
     await months.passes(8 * DAY_S)
@@ -130,6 +132,7 @@ async def test_a_flight_ends_the_test_until_the_landing(months: Months) -> None:
     assert months.rung
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alarm", ["outage", "people test"])
 async def test_only_an_answer_that_preflight_counts_puts_the_test_off(months: Months, alarm: str) -> None:
     night = months.night
@@ -163,6 +166,7 @@ async def _await_first_try(months: Months, phone: Phone) -> list[float]:
     return tries_s
 
 
+@pytest.mark.slow
 async def test_a_short_outage_of_the_service_only_delays_the_test(months: Months) -> None:
     """The deputy gets no other message that could show that the service is back."""
     await _await_first_try(months, months.night.anna)
@@ -172,6 +176,7 @@ async def test_a_short_outage_of_the_service_only_delays_the_test(months: Months
     assert not any("can't be reached" in note.body for note in months.night.jo.notes)
 
 
+@pytest.mark.slow
 async def test_a_dead_address_is_reported_and_tried_ever_more_seldom(months: Months) -> None:
     """Each failure passes the duty to another node."""
     tries_s = await _await_first_try(months, months.night.anna)
@@ -185,6 +190,7 @@ def test_one_reachable_person_is_enough_for_the_heartbeat() -> None:
     assert [is_nobody_reachable(book, (), people, DAY_S) for people in (["jo"], ["jo", "anna"])] == [True, False]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("by", "is_skipped"),
     [
@@ -208,6 +214,7 @@ async def test_anybody_but_another_deputy_can_skip_a_test(months: Months, by: st
     assert months.night.book.alerts[0].acknowledged_by is None
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("minutes", "is_reported"), [(3, False), (11, False), (30, True)])
 async def test_only_a_long_failure_of_all_addresses_counts_and_it_ends_by_itself(
     months: Months, minutes: int, is_reported: bool

@@ -95,6 +95,7 @@ async def test_two_unanswered_alarms_leave_room_for_a_third(hours: float, round_
     assert [each.acknowledged_by for each in night.book.alerts] == ["Anna", None, None]
 
 
+@pytest.mark.slow
 async def test_a_storm_of_alarms_leaves_room_for_a_new_one_and_for_the_end() -> None:
     night = Stewards(3, 15, EscalationPlan(tuple(NAMES), escalate_after_s=30, repeat_every_s=30))
     storm = alarms(*"abcdefgh")

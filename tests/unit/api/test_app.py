@@ -381,6 +381,7 @@ async def test_a_wrong_method_names_the_right_ones() -> None:
     assert (reply.status, reply.headers["allow"]) == (405, "POST")
 
 
+@pytest.mark.slow
 async def test_the_description_names_every_endpoint_and_every_model_it_uses() -> None:
     document = (await Api().get("/openapi.json")).json
     described = {(m.upper(), path) for path, ms in document["paths"].items() for m in ms}

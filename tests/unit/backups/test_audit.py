@@ -67,6 +67,7 @@ async def test_the_alarm_ends_after_a_day_unless_more_disappears(old: Stage) -> 
     )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("asked", [False, True], ids=["next day", "rehearsal"])
 @pytest.mark.parametrize("error", [ArchiveError, ArchiveUnreachable])
 async def test_the_read_back_finds_a_segment_that_cannot_be_read(

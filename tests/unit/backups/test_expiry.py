@@ -30,6 +30,7 @@ async def has_passed(stage: Stage, label: str) -> None:
     await MemoryStore(stage.world.cluster).commit((), (put,))
 
 
+@pytest.mark.slow
 async def test_four_requested_backups_and_a_rehearsal_keep_the_last_22_days(stage: Stage) -> None:
     archive = stage.archive()
     stage.steward = stage.world.steward(

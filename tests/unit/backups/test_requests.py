@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, cast
 
+import pytest
+
 from flightmode.backups.base_backup import HURRY_DUTY, BaseBackupDuty
 from flightmode.backups.port import BackupArchive
 from flightmode.backups.rehearsal import RehearsalDuty
@@ -33,6 +35,8 @@ from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.backups import fake_restore
 from tests.unit.backups.requests_setup import REQUESTS
 from tests.unit.steward.duties_setup import DAY, SIZE, Server, World, keeper
+
+pytestmark = pytest.mark.slow
 
 ROUND_S: Final = 600
 

@@ -31,6 +31,7 @@ class Failing(MemoryStore):
         return await super().commit(compares, changes)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("fault", ["away", "full"])
 async def test_wal_is_stored_while_etcd_fails(stage: Stage, fault: str, restarts: bool) -> None:

@@ -41,6 +41,7 @@ verb_bench "$@"
     return subprocess.check_output(["bash", "-euc", script, "dev", *arguments], cwd=ROOT, text=True).split()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("starter", "program"),
     [

@@ -256,6 +256,7 @@ def test_a_history_comes_back_from_its_files_as_it_was(tmp_path: Path) -> None:
     assert load(tmp_path) == brings_back(SOUND)
 
 
+@pytest.mark.slow
 def test_circles_are_found_in_a_long_chain_without_recursion() -> None:
     length = 50_000
     edges = [[at + 1] for at in range(length - 1)] + [[length - 3]]

@@ -3,6 +3,8 @@
 from itertools import islice
 from random import Random
 
+import pytest
+
 from chaos.nemeses import BY_NAME
 from chaos.nemeses.nemesis import ALL, STORAGE
 from chaos.schedule import Plan, Strike, commits_go_on, family, rounds, takes_hosts
@@ -28,6 +30,7 @@ def test_no_kind_of_fault_is_forgotten() -> None:
     assert struck == set(BY_NAME)
 
 
+@pytest.mark.slow
 def test_two_faults_strike_one_host_only() -> None:
     pairs = [plan for plan in plans(3) if len(plan.strikes) == 2]
     assert MANY // 5 < len(pairs) < MANY // 2
@@ -38,11 +41,13 @@ def test_two_faults_strike_one_host_only() -> None:
         assert elsewhere or one.role == other.role
 
 
+@pytest.mark.slow
 def test_a_host_is_lost_while_the_backups_cannot_be_reached() -> None:
     struck = [plan.strikes for plan in plans(3) if STORAGE in {s.role for s in plan.strikes}]
     assert any(s.role == "primary" and takes_hosts(s.nemesis) for pair in struck for s in pair)
 
 
+@pytest.mark.slow
 def test_beside_what_strikes_all_no_host_is_struck() -> None:
     for plan in plans(4):
         if any(strike.role == ALL for strike in plan.strikes):
@@ -50,6 +55,7 @@ def test_beside_what_strikes_all_no_host_is_struck() -> None:
             assert len(kinds - {"switchover", "storage"}) == 1
 
 
+@pytest.mark.slow
 def test_the_disk_of_a_host_without_power_is_left_alone() -> None:
     for plan in plans(5):
         families = {family(strike.nemesis) for strike in plan.strikes}
@@ -57,6 +63,7 @@ def test_the_disk_of_a_host_without_power_is_left_alone() -> None:
         assert not families >= {"disk", "etcd"}
 
 
+@pytest.mark.slow
 def test_who_is_frozen_or_waits_for_its_disk_is_not_upgraded() -> None:
     """Such a process could neither exit nor start (seeds 92 and 95)."""
     for plan in plans(6):

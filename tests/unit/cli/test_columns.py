@@ -157,6 +157,7 @@ def test_a_live_picture_folds_a_command_that_is_too_wide(capsys: Capsys) -> None
     assert capsys.readouterr().out.replace("\n", "") == TOO_WIDE
 
 
+@pytest.mark.slow
 @given(st.lists(st.text("ab:`-注 ", max_size=9), max_size=30), st.integers(20, 60))
 def test_wrapping_changes_only_spaces(words: list[str], width: int) -> None:
     text = " ".join(words)

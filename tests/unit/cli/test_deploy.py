@@ -38,6 +38,7 @@ def _older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "operator_client", lambda *_: nullcontext(SimpleNamespace(get=get)))
 
 
+@pytest.mark.slow
 def test_the_verbs_wait_for_the_landing_and_print_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -96,6 +97,7 @@ def test_only_a_known_flight_stops_a_rollback(
     assert "Skipping the drains" in ran.err
 
 
+@pytest.mark.slow
 def test_without_the_nodes_the_releases_are_listed_and_one_is_chosen(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,6 +136,7 @@ def test_restart_takes_the_application_or_a_worker_or_a_node(
         assert (ran.status, refusal in ran.err) == (64, True)
 
 
+@pytest.mark.slow
 def test_ci_needs_no_directory_and_gets_no_ssh(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -199,6 +199,7 @@ def test_a_drill_reports_records_and_removes_and_leaves_the_directory_alone(site
     assert [each for each in range(1, 5) if f"open-{each}".encode() in site.sent] == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_it_passes_while_production_is_down_and_says_that_nothing_was_stored(site: Site) -> None:
     site.answers = False
     ran = site.drills("--json")
@@ -210,6 +211,7 @@ def test_it_passes_while_production_is_down_and_says_that_nothing_was_stored(sit
     assert "Production did not confirm" in ran.stderr
 
 
+@pytest.mark.slow
 def test_the_passphrase_can_come_from_the_copy_that_is_kept_elsewhere(site: Site) -> None:
     assert site.drills("--passphrase-file", f"{site.toml.parent}/secrets/heartbeat-url").stdout
     assert (b"open-4" in site.sent, b"open-1" in site.sent) == (True, False)
@@ -230,6 +232,7 @@ def test_a_wrong_request_touches_nothing(site: Site, words: list[str], error: ty
     assert site.is_untouched
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("facts", ["key AMS\n", "address 10.0.0.2\n", "server postgres\n"])
 def test_one_machine_of_production_keeps_all_from_being_changed(site: Site, facts: str) -> None:
     site.spares[HOSTS[2]].facts = facts
@@ -237,6 +240,7 @@ def test_one_machine_of_production_keeps_all_from_being_changed(site: Site, fact
     assert site.is_untouched
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("flaw", ["restore", "no proof", "unhealthy", "no standby", "database missing"])
 def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str) -> None:
     committed = site.spares[HOSTS[0]].committed
@@ -252,6 +256,7 @@ def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str
     assert (site.with_data, copy_dir.list_leftover_copies()) == ([], [])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "failure",
     [HostUnfit("too small"), StepFailed("apt")],
@@ -263,6 +268,7 @@ def test_other_trouble_raises_no_alarm_in_production(site: Site, failure: HostUn
     assert (site.stored, site.with_data) == ([], [])
 
 
+@pytest.mark.slow
 def test_an_interrupted_drill_says_what_is_left_and_that_can_be_removed(site: Site) -> None:
     site.failure = KeyboardInterrupt()
     ran = site.drills()
@@ -273,6 +279,7 @@ def test_an_interrupted_drill_says_what_is_left_and_that_can_be_removed(site: Si
     assert (site.with_data, copy_dir.list_leftover_copies(), site.stored) == ([], [], [])
 
 
+@pytest.mark.slow
 def test_a_kept_copy_has_no_key_and_its_removal_goes_as_far_as_it_can(site: Site) -> None:
     assert site.drills("--keep").exit_code == 0
     (name,) = copy_dir.list_leftover_copies()
@@ -286,6 +293,7 @@ def test_a_kept_copy_has_no_key_and_its_removal_goes_as_far_as_it_can(site: Site
     assert (site.with_data, copy_dir.list_leftover_copies()) == ([], [])
 
 
+@pytest.mark.slow
 def test_data_that_survives_the_removal_is_an_error(site: Site) -> None:
     site.spares[HOSTS[0]].keeps_data = True
     ran = site.drills()
@@ -312,18 +320,21 @@ def test_the_backups_of_another_cluster_do_not_pass_for_production_s(site: Site)
     assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
 
 
+@pytest.mark.slow
 def test_the_backups_of_a_cluster_with_the_same_name_do_not_pass(site: Site) -> None:
     site.own = machine_access_interface.ProductionBackups("main--1", 1000.0, "72")
     assert "another cluster with this name" in str(site.drills().exception)
     assert [each.verdict for each in site.stored] == [DrillVerdict.FAILED]
 
 
+@pytest.mark.slow
 def test_the_backups_in_a_storage_that_production_has_left_do_not_pass(site: Site) -> None:
     site.own = machine_access_interface.ProductionBackups("main--1", 1000.0 + 86400)
     assert "older than production's newest backup" in str(site.drills().exception)
     assert ([each.verdict for each in site.stored], site.with_data) == ([DrillVerdict.FAILED], [])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("uses_second", [False, True])
 def test_a_drill_that_read_the_second_storage_says_why(site: Site, uses_second: bool) -> None:
     site.uses_second = uses_second
@@ -331,6 +342,7 @@ def test_a_drill_that_read_the_second_storage_says_why(site: Site, uses_second: 
     assert (ran.exit_code, "proves nothing" in ran.stderr, "the log" in ran.stderr) == (0, uses_second, uses_second)
 
 
+@pytest.mark.slow
 def test_each_spare_has_its_own_login(site: Site) -> None:
     ran = site.types("--on", f"ubuntu@{HOSTS[0]}:2222", *HOSTS[1:], "--ssh-user", "debian", "--yes", "--keep")
     assert ran.exit_code == 0, ran.exception

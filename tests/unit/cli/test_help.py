@@ -37,6 +37,7 @@ def test_the_help_names_a_table_of_the_settings() -> None:
     assert "Deploy to the site of [app.staging], against" in print_help("deploy")
 
 
+@pytest.mark.slow
 def test_every_command_prints_its_help_texts_whole() -> None:
     commands = dict(walk_commands(typer.main.get_command(app)))
     assert {(), ("deploy",), ("node", "replace")} <= commands.keys()

@@ -28,6 +28,7 @@ def work_in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.delenv("FLIGHTMODE_CONFIG", raising=False)
 
 
+@pytest.mark.slow
 def test_the_files_need_no_edit_and_later_commands_find_them(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -61,6 +62,7 @@ def test_the_files_need_no_edit_and_later_commands_find_them(
     assert "there is no /etc" in named.error["message"]
 
 
+@pytest.mark.slow
 def test_check_finds_what_would_stop_a_deploy_and_leaves_the_settings_to_it(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -41,6 +41,7 @@ def check(capsys: Capture) -> str:
     return "\n".join(finding["what"] for finding in findings if finding["level"] != "ok")
 
 
+@pytest.mark.slow
 def test_the_draft_has_what_holds_in_the_image(capsys: Capture) -> None:
     files = {f"backend/{path}": text for path, text in DJANGO.items()}
     files["Dockerfile"] = SERVES.replace("COPY . .", "COPY backend/ .")
@@ -56,12 +57,14 @@ def test_the_draft_has_what_holds_in_the_image(capsys: Capture) -> None:
     assert check(capsys) == ""
 
 
+@pytest.mark.slow
 def test_a_compose_file_above_the_project_is_named_if_it_builds_nothing_there(capsys: Capture) -> None:
     commit(Path("shop"), {"a/b/Dockerfile": GO, "a/compose.yaml": "", "compose.prod.yml": "", "c/compose.yaml": ""})
     warnings = flightmode(capsys, "init", "cluster", "--app=shop/a/b", "--json").json["warnings"]
     assert sorted(warning.split()[2] for warning in warnings) == ["../../compose.prod.yml.", "../compose.yaml."]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("path", "up"), [("compose.yaml", "."), ("deploy/compose.prod.yaml", "..")])
 def test_a_compose_file_above_the_project_is_carried_over(capsys: Capture, path: str, up: str) -> None:
     compose = f"""
@@ -104,6 +107,7 @@ def test_a_link_to_the_projects_pyproject_is_no_workspace(capsys: Capture) -> No
     assert flightmode(capsys, "init", "cluster", "--app=shop/backend").status == 0
 
 
+@pytest.mark.slow
 def test_another_language_needs_only_a_committed_dockerfile(capsys: Capture) -> None:
     config, reasons, _ = init(capsys, {"Containerfile": GO, "main.go": ""})
     assert (config.entry.port, check(capsys)) == (3000, "")
@@ -143,6 +147,7 @@ services:
     assert "Left out: the build argument TOKEN" in warnings
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("files", "options", "chosen"),
     [
@@ -164,6 +169,7 @@ def test_the_choice(capsys: Capture, files: dict[str, str], options: tuple[str, 
     assert (image.dockerfile if image else None) == chosen
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("path", ["src/Dockerfile", "dockerfiles/web/Dockerfile-prod", "ops/site.Dockerfile"])
 def test_a_dockerfile_in_an_unusual_place_is_named(capsys: Capture, path: str) -> None:
     unwanted = {".devcontainer/Dockerfile": SERVES, "ops/Dockerfile-test": SERVES, "docs/dockerfiles.md": ""}
@@ -173,6 +179,7 @@ def test_a_dockerfile_in_an_unusual_place_is_named(capsys: Capture, path: str) -
     assert "--dockerfile PATH" in reasons
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("exposed", "port"), [("443 80", 80), ("2379", 2379)])
 def test_a_port_that_the_machine_can_not_give_is_forwarded(capsys: Capture, exposed: str, port: int) -> None:
     config, _, warnings = init(capsys, {"Dockerfile": GO.replace("3000", exposed), "main.go": ""})
@@ -182,6 +189,7 @@ def test_a_port_that_the_machine_can_not_give_is_forwarded(capsys: Capture, expo
     assert f"Set `port = {port}` in [app.image]" in check(capsys)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "text",
     [
@@ -201,6 +209,7 @@ def test_a_dockerfile_is_read_as_people_save_it(capsys: Capture, text: str) -> N
     assert (config.entry.port, config.app.static, warnings) == (5000, {"/static/": "collected"}, "")
 
 
+@pytest.mark.slow
 def test_init_check_and_deploy_name_what_a_source_build_leaves_out(capsys: Capture) -> None:
     text = f"{SERVES}RUN apt-get update && apt-get install -y qpdf gcc\nRUN python make_css.py"
     config, _, warnings = init(capsys, {**DJANGO, "Dockerfile": text}, "--from-source")

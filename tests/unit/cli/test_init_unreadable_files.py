@@ -22,6 +22,7 @@ def work_in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.delenv("FLIGHTMODE_CONFIG", raising=False)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("files", "problem"),
     [
@@ -49,6 +50,7 @@ def test_init_refuses_before_it_writes_anything(capsys: Capsys, files: dict[str,
     assert any(problem in warning for warning in warnings)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "path", ["compose.yaml", "render.yaml", "railway.json", "theme/package.json", "src/pyproject.toml"]
 )

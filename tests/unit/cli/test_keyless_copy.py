@@ -50,6 +50,7 @@ def assert_refused(capsys: Capsys, *words: str | Path) -> None:
     assert "flightmode init" not in said
 
 
+@pytest.mark.slow
 def test_every_verb_says_how_to_get_the_keys_and_changes_nothing(clone: Path, capsys: Capsys) -> None:
     lines = list(list_command_lines(typer.main.get_command(app)))
     assert len(lines) > 70
@@ -67,6 +68,7 @@ def test_it_is_also_found_from_above_by_name_and_without_its_gitignore(
     assert_refused(capsys, "provision", "--config", clone / "flightmode.toml")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("words", [(), (".",), (".", "--renew"), ("cluster",)])
 def test_init_makes_no_keys_there(clone: Path, capsys: Capsys, words: tuple[str, ...]) -> None:
     assert_refused(capsys, "init", *words)

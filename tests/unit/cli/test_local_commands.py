@@ -32,6 +32,7 @@ Capsys = pytest.CaptureFixture[str]
 # ------------------------------------------------------------------------- init
 
 
+@pytest.mark.slow
 def test_init_writes_a_short_file_whose_pointers_need_no_checkout(made: Path, capsys: Capsys) -> None:
     text = (made / "flightmode.toml").read_text()
     assert list(parse_config(text).nodes) == ["ams", "fra", "wit"]
@@ -176,6 +177,7 @@ def findings(capsys: Capsys, path: Path) -> dict[str, list[str]]:
     return levels
 
 
+@pytest.mark.slow
 def test_check_looks_at_the_machine(made: Path, capsys: Capsys) -> None:
     levels = findings(capsys, local(made))
     assert "the certificate of ams is valid for 3653 days" in levels["ok"]
@@ -183,6 +185,7 @@ def test_check_looks_at_the_machine(made: Path, capsys: Capsys) -> None:
     assert "this machine has the address 127.0.0.1" in levels["ok"]
 
 
+@pytest.mark.slow
 def test_check_finds_a_key_that_others_can_read(made: Path, capsys: Capsys) -> None:
     (made / "nodes/ams/tls/node.key").chmod(0o644)
     (made / "nodes/ams/secrets/app").chmod(0o640)
@@ -193,6 +196,7 @@ def test_check_finds_a_key_that_others_can_read(made: Path, capsys: Capsys) -> N
     ]
 
 
+@pytest.mark.slow
 def test_check_finds_the_certificate_of_another_node(made: Path, capsys: Capsys) -> None:
     authority = CertificateAuthority.load(made / "ca")
     authority.issue_node("fra", ["10.0.0.2"]).save(made / "nodes/ams/tls", "node")
@@ -200,6 +204,7 @@ def test_check_finds_the_certificate_of_another_node(made: Path, capsys: Capsys)
     assert "belongs to fra, but this node is ams" in found
 
 
+@pytest.mark.slow
 def test_check_warns_of_a_certificate_that_ends_soon(made: Path, capsys: Capsys) -> None:
     authority = CertificateAuthority.load(made / "ca")
     authority.issue_node("ams", ["127.0.0.1"], days=10).save(made / "nodes/ams/tls", "node")
@@ -231,6 +236,7 @@ def test_check_finds_programs_of_another_major_version(made: Path, capsys: Capsy
     assert f"PostgreSQL 15 is in {programs}" in findings(capsys, path)["ok"]
 
 
+@pytest.mark.slow
 def test_check_finds_data_that_others_may_enter(made: Path, capsys: Capsys) -> None:
     path = local(made)
     data = made / "nodes/ams/data"
@@ -257,6 +263,7 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
     assert "hint: adduser --system --group nobody_of_that_name" in ran.stderr
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("option", ["--config {}", "--config={}", "-c {}", "-c{}"])
 def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys, option: str) -> None:
     path = made / "flightmode.toml"
@@ -295,6 +302,7 @@ def test_what_nobody_thought_of_has_a_code_and_a_trace(tmp_path: Path, capsys: C
     assert "hint: flightmode check" in ran.err
 
 
+@pytest.mark.slow
 def test_check_finds_an_address_that_is_not_this_machines(made: Path, capsys: Capsys) -> None:
     path = local(made)
     path.write_text(path.read_text().replace("127.0.0.1", "192.0.2.7"))
@@ -387,12 +395,14 @@ def test_durations_are_read_as_people_write_them(text: str, value: float) -> Non
     assert parse_duration(text) == value
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("text", ["", "x", "-5", "0", "25h", "1d", "5 m 3", "nan", "inf"])
 def test_what_is_no_duration_is_a_usage_error(made: Path, capsys: Capsys, text: str) -> None:
     ran = flightmode(capsys, "pause", f"--for={text}", "--config", made / "flightmode.toml")
     assert (ran.status, "is no duration" in " ".join(ran.err.split())) == (2, True)
 
 
+@pytest.mark.slow
 @given(st.floats(0, 1e9))
 def test_any_number_can_be_said(value: float) -> None:
     assert humanize_duration(value)

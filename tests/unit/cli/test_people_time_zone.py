@@ -8,6 +8,7 @@ from flightmode.operations.local.cluster_dir import load_cluster_dir
 from tests.unit.commands import flightmode
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("local", "table", "zone"),
     [

@@ -27,6 +27,7 @@ run_cancellable(work())
 """
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("number", "disposition", "status"),
     [

@@ -20,7 +20,7 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
     assert VERBS[name].load_command().name == name
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verb", "not_needed"),
     [
@@ -71,6 +71,7 @@ def test_the_words_after_status_are_read_without_pydantic(tmp_path: Path) -> Non
     assert ran.stdout == "False\n"
 
 
+@pytest.mark.slow
 def test_no_part_makes_status_load_pydantic() -> None:
     asked = (
         "import sys; from flightmode.hooks import load_all_hooks\n"
@@ -107,6 +108,7 @@ def test_every_verb_that_answers_answers_programs_too() -> None:
     assert without - LONG_LIVED == foreign
 
 
+@pytest.mark.slow
 def test_the_help_begins_with_eight_verbs_and_hides_older_names(capsys: pytest.CaptureFixture[str]) -> None:
     panels = flightmode(capsys, "--help").out.split("╭─ ")
     verbs = [re.findall(r"^│ (\w[\w-]*) ", panel, re.MULTILINE) for panel in panels[2:]]
@@ -114,6 +116,7 @@ def test_the_help_begins_with_eight_verbs_and_hides_older_names(capsys: pytest.C
     assert set(VERBS) - {verb for panel in verbs for verb in panel} == {"replay"}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("words", [(), ("switchover",), ("node",), ("node", "replace")])
 def test_a_flag_shows_no_type(capsys: pytest.CaptureFixture[str], words: tuple[str, ...]) -> None:
     shown = flightmode(capsys, *words, "--help").out

@@ -181,6 +181,7 @@ values = st.recursive(
 ).filter(lambda value: value is not None)
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(table=tables, value=st.dictionaries(st.sampled_from(["name", "ttl_s", "hba"]), values))
 def test_any_table_is_accepted_or_the_one_error(table: str, value: dict[str, object]) -> None:

@@ -96,6 +96,7 @@ def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(nod
     assert node.programs.run.call_args_list[0].args[0][2:6] == cache.build_respawn_argv(os.getpid())
 
 
+@pytest.mark.slow
 def test_a_killed_evictor_starts_again_and_ends_with_its_server() -> None:
     dies = ["sh", "-c", "echo started; kill -9 $$"]
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:

@@ -135,6 +135,7 @@ def test_the_api_expects_proofs_of_the_nodes_that_have_needs(more: str, needs: d
     assert expected_reporters(config).provers == tuple(needs)
 
 
+@pytest.mark.slow
 def test_a_second_storage_gets_its_duties_and_a_missing_key_does_not_stop_the_first(tmp_path: Path) -> None:
     more = '[backup]\nkind = "directory"\n[backup.second]\nkind = "s3"\nbucket = "other"\nendpoint = "s3.example"\n'
     (tmp_path / "secrets").mkdir(mode=0o700)

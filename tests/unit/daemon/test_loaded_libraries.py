@@ -16,6 +16,7 @@ NEEDED = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("daemon", NEEDED)
 def test_a_process_loads_only_the_large_libraries_that_it_needs(daemon: str) -> None:
     program = f"import sys, flightmode.daemon.{daemon}; print(*sys.modules)"
@@ -23,16 +24,17 @@ def test_a_process_loads_only_the_large_libraries_that_it_needs(daemon: str) -> 
     assert LARGE & set(loaded) == NEEDED[daemon]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "module", ["daemon.api", "daemon.entry", "daemon.jobs", "cli.commands.daemons", "cli.commands.proxy"]
 )
-@pytest.mark.slow_but_first
 def test_the_log_does_not_load_the_terminal_library(module: str) -> None:
     program = f"import sys, flightmode.{module}; print(*sys.modules); import rich.console"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert {"structlog", "rich"} & set(loaded) == {"structlog"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "unused"),
     [
@@ -44,7 +46,6 @@ def test_the_log_does_not_load_the_terminal_library(module: str) -> None:
         ("daemon.duties.database_duties", LEADER_RULES),
     ],
 )
-@pytest.mark.slow_but_first
 def test_a_module_does_not_load_what_its_processes_seldom_use(module: str, unused: str) -> None:
     program = f"import sys, flightmode.{module}; print(*sys.modules); import {unused}"
     assert unused not in subprocess.check_output([sys.executable, "-c", program], text=True).split()

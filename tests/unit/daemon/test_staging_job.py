@@ -4,8 +4,12 @@ import time
 from datetime import datetime
 from pathlib import Path
 
+import pytest
+
 from flightmode.daemon.staging_job import run_when_due
 from flightmode.model.app.jobs import ScheduledJob
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_run_waits_for_its_time_and_ends_at_its_limit(tmp_path: Path) -> None:

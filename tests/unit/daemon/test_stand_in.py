@@ -47,6 +47,7 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
         listening.close()
 
 
+@pytest.mark.slow
 async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None:
     with AgentLock(tmp_path) as turn, another(tmp_path, "register_stand_in", "try_acquire") as stand_in:
         port = partial(bind, HOST, free_port())

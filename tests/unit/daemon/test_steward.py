@@ -43,6 +43,7 @@ def test_a_witness_has_the_duties_that_need_no_database(config: Config) -> None:
     assert {"alerts", "week", "websites", "dependencies", "readings"} <= duties
 
 
+@pytest.mark.slow
 def test_steward_and_agent_load_no_part_that_the_cluster_does_not_use(config: Config, tmp_path: Path) -> None:
     for name in required_secret_names(BackupStorageKind.S3):
         write_private(tmp_path / "secrets" / name, "x\n")
@@ -52,6 +53,7 @@ def test_steward_and_agent_load_no_part_that_the_cluster_does_not_use(config: Co
     assert parts == {"dashboard", "drills", "history", "queries", "staging"}, "every cluster has these"
 
 
+@pytest.mark.slow
 def test_keep_full_reaches_the_plan_of_the_backups(
     config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -64,6 +66,7 @@ def test_keep_full_reaches_the_plan_of_the_backups(
     assert plan.keep_full == 9
 
 
+@pytest.mark.slow
 def test_the_leader_tries_the_storage_s_key(config: Config, tmp_path: Path) -> None:
     for name in required_secret_names(BackupStorageKind.S3):
         write_private(tmp_path / "secrets" / name, "x\n")

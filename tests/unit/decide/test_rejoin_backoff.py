@@ -42,6 +42,7 @@ def list_waits_s(server: PostgresView, kind: str, error: str | None) -> list[flo
     return [later_s - earlier_s for earlier_s, later_s in pairwise(attempts_s)]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("server", "kind", "error"), FAILURES)
 def test_the_wait_grows_from_five_seconds_to_two_minutes(server: PostgresView, kind: str, error: str | None) -> None:
     waits_s = list_waits_s(server, kind, error)

@@ -195,6 +195,7 @@ async def test_a_request_that_may_wait_for_a_payment_provider_is_not_ended_with_
     assert [pid for _, pid in world.signalled] == [leak.pid for leak in leaks]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("sequel", "outcome", "words"),
     [
@@ -246,6 +247,7 @@ async def test_a_pool_that_new_leaks_have_filled_is_not_free_although_nobody_wai
     assert [act.outcome for act in world.acts] == [outcome]
 
 
+@pytest.mark.slow
 async def test_the_remedies_of_one_round_count_against_the_hourly_limit(tmp_path: Path) -> None:
     world = World(tmp_path, "always")
     roles = {f"app_{number}": 100 * number for number in range(1, 5)}

@@ -100,6 +100,7 @@ OUTAGES: dict[str, tuple[Script, str, str]] = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", OUTAGES)
 def test_an_outage_is_found_in_time_stays_found_and_ends(name: str) -> None:
     script, code, words = OUTAGES[name]

@@ -205,6 +205,7 @@ DECAY: dict[str, tuple[Any, ...]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [30, pytest.param(400, marks=pytest.mark.slow)])
 async def test_preflight_names_every_concern_of_status_and_of_the_alerts(count: int) -> None:
     for seed in range(count):

@@ -54,6 +54,7 @@ def boarding(report: LimitsReport, days: float = 1) -> list[FlightCheck]:
     ]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("gauge", "use"),
     [

@@ -35,6 +35,7 @@ SLOWDOWNS: dict[str, tuple[Workers, Workers]] = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", SLOWDOWNS)
 def test_a_slowdown_is_found_in_half_a_minute_stays_found_and_ends(name: str) -> None:
     usual, slow = SLOWDOWNS[name]
@@ -60,6 +61,7 @@ ORDINARY: dict[str, tuple[Workers, Workers]] = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ORDINARY)
 def test_an_ordinary_day_is_no_slowdown(name: str) -> None:
     before, after = ORDINARY[name]

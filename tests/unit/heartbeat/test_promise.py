@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -101,6 +102,7 @@ def test_an_answer_to_an_earlier_life_is_worth_nothing() -> None:
     assert leader.taken == []
 
 
+@pytest.mark.slow
 @given(st.one_of(st.none(), st.text(), st.integers(max_value=0), st.just(float("inf"))))
 def test_an_answer_that_makes_no_sense_is_worth_nothing(for_s: object) -> None:
     ams, leader, nonce = asked()
@@ -111,6 +113,7 @@ def test_an_answer_that_makes_no_sense_is_worth_nothing(for_s: object) -> None:
 FIELDS = ("node", "to", "started_s", "sequence", "term", "nonce")
 
 
+@pytest.mark.slow
 @given(st.sampled_from(FIELDS), st.one_of(st.none(), st.booleans(), st.lists(st.integers())))
 def test_a_question_that_makes_no_sense_is_not_answered(name: str, value: object) -> None:
     standby = Book(for_s=5.0)

@@ -63,6 +63,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", CASES)
 def test_a_reboot_is_needed_for_a_newer_kernel_of_the_running_flavour(tmp_path: Path, case: str) -> None:
     running, packages, asks = CASES[case]
@@ -100,6 +101,7 @@ async def test_a_new_kernel_is_seen_installed_and_booted(tmp_path: Path, monkeyp
         assert await machine.check_pending_updates() == PendingUpdates()
 
 
+@pytest.mark.slow
 def test_a_refresh_that_has_failed_is_noticed_until_one_succeeds(tmp_path: Path) -> None:
     stamp, lists = tmp_path / "state/periodic" / Path(REFRESHING).name, tmp_path / "state/lists"
     with Apt(tmp_path) as apt:

@@ -46,6 +46,7 @@ def test_libpq_reads_every_part_of_a_url_as_it_was_given(host: str) -> None:
     assert conninfo_to_dict(url) == parts
 
 
+@pytest.mark.slow
 def test_url_prints_the_owner_s_url_and_nothing_else(
     here: ClusterDir, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,6 +34,7 @@ PROJECT = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("directory", "secrets_file"), [("cluster", "any-name"), (".", "secrets/any"), (".", "app.env")]
 )

@@ -93,6 +93,7 @@ def test_a_deputy_s_certificate_opens_nothing_in_etcd(toml: Path) -> None:
     certificate.verify_directly_issued_by(apps.certificate)
 
 
+@pytest.mark.slow
 def test_whoever_is_called_deputy_is_one_and_gets_the_half_page(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
     CertificateAuthority.create("shop").save(toml.parent / "ca")
     words = ["people", "add", "deputy", "--name", "Anna", "--address", "ntfys://push.invalid/word"]
@@ -177,6 +178,7 @@ def test_a_removed_deputy_s_files_and_links_stay_void_if_she_is_added_again(toml
     assert owner.admitted(new, owner.adds_anna()) == [False, True]
 
 
+@pytest.mark.slow
 def test_a_file_from_the_first_release_works_until_its_deputy_is_removed(toml: Path) -> None:
     owner = Owner(toml)
     toml.write_text(f"{TOML}[people.anna]\ndeputy = true\n")
@@ -190,6 +192,7 @@ def test_a_file_from_the_first_release_works_until_its_deputy_is_removed(toml: P
     assert owner.admitted(old, second, owner.adds_anna()) == [False, False, True]
 
 
+@pytest.mark.slow
 def test_a_damaged_list_admits_no_deputy_and_is_not_brought_to_the_nodes(toml: Path) -> None:
     owner = Owner(toml)
     file = owner.adds_anna()

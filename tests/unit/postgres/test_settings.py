@@ -57,6 +57,7 @@ def test_a_value_cannot_leave_its_quotes(value: str) -> None:
     assert "\\" not in inner
 
 
+@pytest.mark.slow
 @given(
     following=st.sampled_from([None, "fra", "lhr"]),
     names=st.sets(NAMES, max_size=3),

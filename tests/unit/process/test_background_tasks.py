@@ -9,6 +9,7 @@ from flightmode.process.background_tasks import restart_on_failure, start_report
 from tests.wait import WAIT_S
 
 
+@pytest.mark.slow
 async def test_work_that_breaks_is_reported_and_begins_again() -> None:
     told: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))

@@ -20,6 +20,7 @@ def few_looks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "_LOOKS", 5)
 
 
+@pytest.mark.slow
 async def test_a_program_that_only_sends_keep_alives_is_ended() -> None:
     code = "import time\nwhile True: print(flush=True); time.sleep(0.05)"
     with pytest.raises(LookupError, match="it made no progress"):

@@ -100,6 +100,7 @@ def test_a_command_runs_behind_the_link_and_gets_the_signals_itself(tmp_path: Pa
         assert ran.communicate()[0] == f"{ran.pid}\n{tmp_path / 'one'}\na\n$b\n%h $KEY \\\n"
 
 
+@pytest.mark.slow
 def test_a_change_can_be_taken_back_even_after_an_interruption(tmp_path: Path) -> None:
     def at(path: str) -> Path:
         return tmp_path / path.lstrip("/")

@@ -66,6 +66,7 @@ def test_wrong_settings_are_refused(table: str, said: str) -> None:
         parse_config(TEXT + table)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("name", "units"), [("ams", [SENTINEL, SERVER]), ("wit", [SENTINEL]), ("web", [PROXY])])
 def test_each_machine_gets_its_part_once(name: str, units: list[str]) -> None:
     titles = planned(name, BARE).step_titles
@@ -95,6 +96,7 @@ def test_the_relay_s_unit_follows_the_release_that_has_its_program() -> None:
     assert installs < writes < [step.title for step in steps].index(f"restart {PROXY}")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("line", "policy"),
     [

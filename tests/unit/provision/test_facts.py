@@ -66,6 +66,7 @@ def looked(tmp_path: Path, request: pytest.FixtureRequest) -> HostFacts:
     return facts
 
 
+@pytest.mark.slow_but_first
 def test_a_look_says_since_when_everything_runs_and_when_it_was_written(looked: HostFacts, tmp_path: Path) -> None:
     began_s = dict(looked.began_s)
     assert began_s.pop("flightmode-agent.service") == pytest.approx(time.time(), abs=30)

@@ -18,6 +18,7 @@ def test_of_every_kept_text_there_is_a_case() -> None:
     assert {path.name for path in HOME.iterdir()} == set(CASES)
 
 
+@pytest.mark.slow
 def test_a_text_that_differs_is_missing_or_left_over_is_found(tmp_path: Path) -> None:
     write(tmp_path)
     made = dict(CASES["node"]())

@@ -116,6 +116,7 @@ def test_only_database_nodes_get_a_token_and_only_on_request(toml: Path) -> None
     assert ["api-token" in on_host(toml, name) for name in ("ams", "wit")] == [False, False]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("node", "name"),
     [
@@ -193,6 +194,7 @@ def follow_advice(toml: Path, node: str, facts: HostFacts | None = None) -> None
     assert plan_node(toml, node, facts).unfit == ()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("edited", ["secrets/users", "nodes/ams/secrets/users"])
 @pytest.mark.parametrize("time_s", [1, 2**32])
 def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
@@ -215,6 +217,7 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     assert list_sent(toml, "users") == [HIRED]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["users", "environment"])
 def test_deleting_a_file_brings_no_older_content_back(toml: Path, name: str) -> None:
     write_private(toml.parent / "secrets/users", HIRED)
@@ -228,6 +231,7 @@ def test_deleting_a_file_brings_no_older_content_back(toml: Path, name: str) -> 
     assert list_sent(toml, name) == []
 
 
+@pytest.mark.slow
 def test_a_node_says_that_it_keeps_a_deleted_environment(toml: Path) -> None:
     write_private(toml.parent / "secrets/environment", "KEY = 'old'\n")
     facts = done(desire_host(toml, "ams"))
@@ -239,6 +243,7 @@ def test_a_node_says_that_it_keeps_a_deleted_environment(toml: Path) -> None:
     assert list_sent(toml, "environment") == [b""]
 
 
+@pytest.mark.slow
 def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) -> None:
     write_private(toml.parent / "secrets/environment", "KEY = 'old'\n")
     copy_secrets_to_node_dir(toml.parent, "ams", NodeKind.DATABASE)
@@ -253,6 +258,7 @@ def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) ->
     assert "environment" not in on_host(toml, "wit")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("node", ["ams", "wit"])
 def test_a_node_stops_using_a_deleted_heartbeat_url(toml: Path, node: str) -> None:
     for home in (toml.parent, toml.parent / "nodes" / node):
@@ -277,6 +283,7 @@ def test_the_nodes_lose_the_addresses_of_a_removed_person(toml: Path, capsys: py
     assert not [*toml.parent.rglob("people-jo")]
 
 
+@pytest.mark.slow
 def test_the_proxy_s_users_do_not_reach_the_witness_once_their_file_is_deleted(toml: Path) -> None:
     write_private(toml.parent / "secrets/users", HIRED)
     set_key(toml, "proxy", users_file="secrets/users")
@@ -294,6 +301,7 @@ def test_a_different_copy_of_an_ssh_key_leaves_the_node_and_is_not_lost(toml: Pa
     assert [each.read_text() for each in sorted(toml.parent.glob("secrets/id_ed25519*"))] == ["one\n", "another\n"]
 
 
+@pytest.mark.slow
 def test_an_ssh_key_does_not_return_to_a_node_after_it_has_moved(toml: Path) -> None:
     for home in (toml.parent, toml.parent / "nodes/ams"):
         write_private(home / "secrets/id_ed25519", "key\n")
@@ -311,6 +319,7 @@ def test_the_last_copy_of_the_staging_secrets_stays_in_the_directory_only(toml: 
     assert "staging.env" in in_directory(toml, "ams")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("path", ["secrets/backup-ssh-key", "../id_ed25519"])
 def test_a_node_keeps_its_own_key_with_the_name_of_the_operator_s(toml: Path, path: str) -> None:
     write_private(toml.parent / "nodes/ams/secrets" / Path(path).name, "key\n")

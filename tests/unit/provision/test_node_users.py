@@ -126,6 +126,7 @@ def test_a_proxy_that_gets_its_own_user_keeps_its_clients(toml: Path) -> None:
     assert "systemctl restart" not in takeover.command
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("line", "user"),
     [

@@ -4,7 +4,11 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from flightmode.provision.packages.install_postgres_packages import RequiredPackages, _render_shared_apt_script
+
+pytestmark = pytest.mark.slow
 
 DEBIAN = """postgresql 15
 postgresql-15-postgis-3 3.3; Depends: libgeos-c1v5 (>= 3.11), libproj25

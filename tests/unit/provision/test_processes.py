@@ -65,6 +65,7 @@ def python(release: str, *words: str) -> tuple[str, ...]:
 SCRIPT = "/opt/flightmode/current/bin/flightmode"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("layout", CGROUPS)
 def test_ssh_and_the_api_see_the_same_processes_with_any_cgroups(tmp_path: Path, layout: str) -> None:
     host = Host(tmp_path, CGROUPS[layout])
@@ -122,6 +123,7 @@ def test_processes_that_cannot_be_listed_are_unknown(tmp_path: Path) -> None:
     assert f"it is unknown whether {PROXY} runs replaced files" in failed.stderr
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("layout", CGROUPS)
 def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(tmp_path: Path, layout: str) -> None:
     host = Host(tmp_path, CGROUPS[layout])

@@ -100,6 +100,7 @@ def test_an_answer_that_was_cut_off_is_no_good_news() -> None:
     assert parse_service_problems("end\n") == ()
 
 
+@pytest.mark.slow
 def test_the_probe_asks_through_the_proxy_and_knocks_where_it_has_no_name() -> None:
     text = render_proxy_probe(CONFIG)
     compile(text, "probe", "exec")

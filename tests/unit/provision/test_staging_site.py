@@ -5,6 +5,8 @@ from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 
+import pytest
+
 from flightmode.config import parse_config
 from flightmode.config.derived.derive_staging_config import derive_staging_config
 from flightmode.model.app.app_paths import STAGING
@@ -49,6 +51,7 @@ def test_only_the_site_s_machine_gets_its_user_firewall_and_slice() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_site_that_has_left_the_machine_is_removed() -> None:
     assert REMOVE_SITE.title in list_titles(STAGED.replace(TABLE, ""), "fra", "app staging")
     assert REMOVE_SITE.title in list_titles(STAGED, "ams", "app staging")

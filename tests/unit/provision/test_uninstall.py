@@ -85,6 +85,7 @@ def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
     assert (room / "postgres").exists()
 
 
+@pytest.mark.slow
 def test_data_that_debian_s_own_server_starts_stay_where_it_finds_them(
     room: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -71,6 +71,7 @@ async def test_a_node_that_was_added_is_heard_of_by_another_way_and_no_other_is_
         await listener.hears_of("fra")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_a_watch_that_misses_a_renewal_is_not_waited_for(
     monkeypatch: pytest.MonkeyPatch,
@@ -175,6 +176,7 @@ def record(name: str, **changes: object) -> Put:
     return Put(keys.member(CLUSTER, name), codec.dump(member(name, **changes)))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("writes", "reads"),
     [

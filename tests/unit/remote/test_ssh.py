@@ -115,6 +115,7 @@ def key(tmp_path: Path) -> Path:
     return tmp_path / "key"
 
 
+@pytest.mark.slow
 async def test_a_first_contact_is_one_connection_and_pins_the_key(tmp_path: Path, key: Path) -> None:
     """sshd counts connections that end without a login, and then blocks their source."""
 
@@ -168,6 +169,7 @@ async def test_a_missing_ssh_is_named(tmp_path: Path, monkeypatch: pytest.Monkey
         await SshHost.connect("ams", "127.0.0.1", login(tmp_path, None, port=0))
 
 
+@pytest.mark.slow
 def test_ciphers_that_asyncssh_loads_are_no_warnings_to_users(tmp_path: Path) -> None:
     """A fake asyncssh warns, as some real releases do with a newer `cryptography`."""
     (tmp_path / "asyncssh.py").write_text(

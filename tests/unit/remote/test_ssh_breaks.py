@@ -29,6 +29,7 @@ async def login(tmp_path: Path) -> AsyncIterator[SshLogin]:
         yield SshLogin("root", port, tmp_path / "key", tmp_path / "known_hosts")
 
 
+@pytest.mark.slow
 async def test_half_an_input_has_no_effect(login: SshLogin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     host, path, finish = await SshHost.connect("ams", AMS, login), tmp_path / "file", SshSession.finish
     content, owner = bytes(range(256)) + b"\n\n", f"{os.getuid()}:{os.getgid()}"
@@ -40,6 +41,7 @@ async def test_half_an_input_has_no_effect(login: SshLogin, tmp_path: Path, monk
     assert path.read_bytes() == content
 
 
+@pytest.mark.slow
 async def test_a_dead_link_gives_no_answer_and_is_not_reused(login: SshLogin, monkeypatch: pytest.MonkeyPatch) -> None:
     host, read_status = await SshHost.connect("ams", AMS, login), ssh_control.read_exit_status
 
@@ -54,6 +56,7 @@ async def test_a_dead_link_gives_no_answer_and_is_not_reused(login: SshLogin, mo
     assert (await (await SshHost.connect("ams", AMS, login)).run("true")).status == 0
 
 
+@pytest.mark.slow
 async def test_a_link_serves_only_its_address_and_its_pin(login: SshLogin) -> None:
     await SshHost.connect("ams", AMS, login)
     await SshHost.connect("fra", FRA, login)

@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
+import pytest
+
 from flightmode.backups.retention import RetainWalDuty
 from flightmode.backups.wal_archive import StandbyArchiveDuty
 from flightmode.errors import ArchiveUnreachable, StoreUnknown
@@ -98,6 +100,7 @@ class Mute(MemoryStore):
         return await super().read(prefix)
 
 
+@pytest.mark.slow
 async def test_without_the_store_nothing_begins_and_a_mistake_ends_one_turn_only() -> None:
     world, done = World(), list[str]()
     await world.leads("ams", 1)

@@ -55,6 +55,7 @@ def test_every_word_comes_back_as_it_went(word: type, data: st.DataObject) -> No
     assert load(word, dump_without_defaults(value)) == value
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("verb", get_args(Action), ids=lambda verb: verb.__name__)
 @few
 @given(data=st.data())

@@ -132,6 +132,7 @@ def test_a_transaction_neither_done_nor_proved_lost_is_no_answer(answer: dict[st
         etcd_messages.parse_txn_answer(answer, COMPARES, OPS)
 
 
+@pytest.mark.slow
 @given(data=st.data())
 def test_no_mutilation_makes_lost_out_of_done(data: st.DataObject) -> None:
     """A successful transaction never counts as failed, whichever fields its answer lacks."""

@@ -45,6 +45,7 @@ def test_no_field_of_a_record_is_lost(fixture: Path) -> None:
     assert lost <= {*SNAPSHOT_FIELDS, *DISPUTE_FIELDS, f"MemberRecord.secrets.{UNSIGNED_FIELD}"}
 
 
+@pytest.mark.slow_but_first
 @for_each_commit
 def test_a_journal_with_every_action_is_read(fixture: Path, tmp_path: Path) -> None:
     lines = read_json(fixture)["JournalRecord"]

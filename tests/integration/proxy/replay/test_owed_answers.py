@@ -2,7 +2,11 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.integration.proxy.replay.rig import Rig
+
+pytestmark = pytest.mark.slow
 
 
 def test_executemany_in_autocommit_disturbs_nobody(rig: Rig) -> None:

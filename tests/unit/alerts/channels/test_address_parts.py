@@ -74,6 +74,7 @@ def test_apprise_agrees_on_the_plain_forms(address: str) -> None:
     assert parse_address(address) == by_apprise(address)
 
 
+@pytest.mark.slow
 def test_apprise_reads_in_a_process_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     assert parse_address("tgram://123:abc/77/88").targets == ["77", "88"]
     monkeypatch.setattr(sys, "executable", "/bin/false")

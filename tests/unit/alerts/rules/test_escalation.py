@@ -78,6 +78,7 @@ def test_the_age_counts_from_the_start_that_the_rule_knows() -> None:
     assert Phones(WEEK + 12).watch(replace(DECAY, since_wall_s=MIDNIGHT_S), until=WEEK + 13).loud
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("answers", [False, True])
 def test_a_far_deadline_rings_in_its_last_week_and_not_before(answers: bool) -> None:
     assert Phones(answers=answers).watch(ending(40 * 24), until=34 * 24).loud[0] == 33 * 24 + 9
@@ -102,6 +103,7 @@ def test_an_acknowledgement_leaves_half_of_the_time() -> None:
     assert Phones(0, answers=True).watch(ending(WEEK + 9), until=WEEK - 12).loud == [9, 96 + 9, 144 + 9]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("hour", range(0, 24, 2))
 def test_an_owner_who_answers_each_alarm_is_called_on_the_last_day_and_never_at_night(hour: int) -> None:
     loud = Phones(answers=True).watch(ending(WEEK + hour), until=WEEK + hour).loud
@@ -124,6 +126,7 @@ def test_a_choice_is_told_once(answers: bool) -> None:
     assert (got.quiet, got.loud) == ([12], [])
 
 
+@pytest.mark.slow
 def test_an_acknowledged_old_warning_rings_each_week() -> None:
     assert Phones(answers=True).watch(DECAY, until=3 * WEEK).loud == [WEEK + 12, 2 * WEEK + 12]
 
@@ -156,6 +159,7 @@ def test_a_flapping_problem_sends_what_a_steady_one_sends(answers: bool) -> None
     assert got.watch(until=60).quiet == [12, 57], "its end is told once"
 
 
+@pytest.mark.slow
 def test_ten_ignored_problems_fit_into_the_budget_and_the_book_does_not_grow() -> None:
     signals = [replace(ending(0), subject=str(each)) for each in range(10)]
     got = Phones(people=("jo", "anna")).watch(*signals, until=72)
@@ -282,6 +286,7 @@ def test_a_forecast_that_swings_by_hours_wakes_nobody() -> None:
     assert Phones(4).watch(ending(42), until=26).watch(ending(30), until=30).loud == [10, 14, 18]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("answers", [False, True])
 @pytest.mark.parametrize("ends", [74, 3 * WEEK + 2])
 def test_a_threshold_on_the_way_to_a_known_deadline_wakes_nobody_before_it(ends: int, answers: bool) -> None:

@@ -151,6 +151,7 @@ def test_another_node_continues_the_outage_under_another_cause() -> None:
     assert merge_peer_messages(later.book, [said]) == later.book, "that outage had ended"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("is_acknowledged", [True, False])
 @pytest.mark.parametrize(("verdict", "worse"), [("stopped", LOST), ("hurt", WAITS)])
 def test_harm_that_people_live_with_does_not_silence_a_worse_one(

@@ -69,6 +69,7 @@ async def test_an_open_order_is_no_success_and_only_a_catch_up_leaves_the_button
     assert bool(list_requests(html)) == (kind is OrderKind.CATCH_UP)
 
 
+@pytest.mark.slow
 async def test_the_last_outcome_is_shown_as_text() -> None:
     done = OrderOutcome(ORDER, WALL_S, DeployResult(("web",)))
     failed = OrderOutcome(replace(ORDER, by=MARKUP), WALL_S, error=OrderError("FM800", MARKUP), seen=MARKUP)

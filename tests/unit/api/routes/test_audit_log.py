@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from flightmode.alerts.rules.acks import list_ack_audit_entries
 from flightmode.alerts.rules.book import record_acknowledgement
 from flightmode.api.server.auth import AccessControl
@@ -26,6 +28,7 @@ async def told(node: Node) -> list[tuple[str, str]]:
     return [(each["who"], each["what"]) for each in reply.json]
 
 
+@pytest.mark.slow
 async def test_two_hundred_requests_erase_no_other_record_and_no_pause() -> None:
     node = Node()
     await call(node.app, "POST", "/resume", certificate="operator")

@@ -114,6 +114,7 @@ async def test_each_caller_is_admitted_to_exactly_its_list(
     assert await list_admitted(node(), certificate, fingerprint, token) == admitted
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("certificate", "token", "admitted"),
     [

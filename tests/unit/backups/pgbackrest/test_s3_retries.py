@@ -65,6 +65,7 @@ def storage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Storage
         server.shutdown()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("failure", [500, 503, 429, 408, HANG_UP])
 async def test_a_temporary_failure_is_retried_with_the_whole_body(
     storage: Storage, tmp_path: Path, failure: int

@@ -7,9 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from flightmode.backups.pgbackrest.repository import PgBackRest
 from flightmode.backups.pgbackrest.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup, BackupStorageKind
+
+pytestmark = pytest.mark.slow
 
 ANSWER_S = 5.0
 FOLDERS, FILES = 3, 100

@@ -112,6 +112,7 @@ async def test_a_file_is_replaced_over_sftp(over_sftp: ArchiveConfig) -> None:
     assert stored(over_sftp) == {"a/b": ("second", 0o640)}
 
 
+@pytest.mark.slow
 async def test_an_rsa_key_logs_in_to_a_server_without_sha2_signatures(over_sftp: ArchiveConfig) -> None:
     client = asyncssh.generate_private_key("ssh-rsa")
     client.write_private_key(over_sftp.secrets_dir / SSH_KEY)
@@ -170,6 +171,7 @@ def test_the_repository_s_parent_need_not_be_readable(config: ArchiveConfig) -> 
         assert sorted(stored(config)) == ["a", "b/c/d"]
 
 
+@pytest.mark.slow
 async def test_an_ended_stanza_loses_only_its_own_records_and_its_newest_lineage_last(
     config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:

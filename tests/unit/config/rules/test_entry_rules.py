@@ -146,6 +146,7 @@ WORDS = st.sampled_from(["ams", "fra", "wit", "web", "a.org", "ß.org", "::1", "
 LISTS = st.lists(WORDS | st.text("a.ß\u200d:/ 1", max_size=5), max_size=2)
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @given(LISTS, st.lists(WORDS, max_size=2), st.dictionaries(WORDS, LISTS, max_size=2))
 def test_every_file_that_parses_has_a_site(

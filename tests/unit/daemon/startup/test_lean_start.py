@@ -6,6 +6,8 @@ import sys
 import certifi
 import pytest
 
+pytestmark = pytest.mark.slow
+
 START = """
 import os, runpy, sys
 import flightmode.signals
@@ -46,7 +48,6 @@ assert "stand_in" in agent.__annotations__ and typer.run.__annotations__
 
 
 @pytest.mark.parametrize("service", ["agent", "api", "entry", "jobs", "proxy", "steward"])
-@pytest.mark.slow_but_first
 def test_a_service_drops_annotations_and_only_the_steward_loads_public_authorities(service: str) -> None:
     bundle = certifi.where()
     printed = subprocess.check_output([sys.executable, "-c", START, service, bundle], text=True, timeout=60)

@@ -38,6 +38,7 @@ async def test_a_problem_of_the_storage_is_named(stage: Stage) -> None:
         await asks(stage, 0)
 
 
+@pytest.mark.slow
 async def test_two_restores_at_once_are_both_answered(stage: Stage) -> None:
     both = asyncio.gather(asks(stage, 30), asks(stage, 30))
     while not both.done():

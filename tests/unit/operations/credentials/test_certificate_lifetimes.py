@@ -30,6 +30,7 @@ def shorten(here: ClusterDir, folder: str) -> None:
     (here.home / folder / "client.crt").write_bytes(issuer.issue_client("short", 825).certificate)
 
 
+@pytest.mark.slow
 def test_a_renewal_brings_new_keys_that_end_with_the_ca(here: ClusterDir) -> None:
     old = read_leaves(here)
     issue_certificates(here)
@@ -39,6 +40,7 @@ def test_a_renewal_brings_new_keys_that_end_with_the_ca(here: ClusterDir) -> Non
     assert all(each.public_key() != old[path].public_key() for path, each in new.items())
 
 
+@pytest.mark.slow
 def test_a_reinstall_revokes_what_the_proxy_and_the_entry_have_had(here: ClusterDir) -> None:
     first = read_leaves(here)
     issue_certificates(here)
@@ -68,6 +70,7 @@ def age_authorities(home: Path, days_left: float) -> None:
             CertificateAuthority.load(folder).extend_life().save(folder)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("renew", [issue_certificates, lambda here: reissue_certificates(here.home)])
 @pytest.mark.parametrize(("before", "after"), [(2000, 2000), (20, 3653), (-0.5, 3653)])
 def test_a_renewal_extends_only_an_old_ca(
@@ -97,6 +100,7 @@ def test_an_expired_ca_issues_nothing(here: ClusterDir) -> None:
         app_certificates.renew_app_certificate(here.home, "web")
 
 
+@pytest.mark.slow
 def test_the_applications_ca_is_not_replaced_when_only_its_key_is_away(here: ClusterDir) -> None:
     shorten(here, "operator")
     old = read_leaves(here)

@@ -59,6 +59,7 @@ def _show(listener: socket.socket, tls: ssl.SSLContext) -> None:
                 continue
 
 
+@pytest.mark.slow
 async def test_a_renewal_that_was_cut_off_goes_on_when_it_is_typed_again(over: Path) -> None:
     world = World()
     before = (over.parent / "nodes/fra/tls/node.crt").read_bytes()
@@ -68,6 +69,7 @@ async def test_a_renewal_that_was_cut_off_goes_on_when_it_is_typed_again(over: P
     assert check_certificate(over.parent / "operator", "client").days_left > 800
 
 
+@pytest.mark.slow
 async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificate(
     over: Path,
 ) -> None:
@@ -78,6 +80,7 @@ async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificat
     assert any("skipped wit; update it later" in str(each) for each in news)
 
 
+@pytest.mark.slow
 async def test_after_a_step_that_fails_the_same_command_goes_on(over: Path) -> None:
     """The hint can't be `provision`: that asks whether the owner flies, and no node can answer."""
 

@@ -74,6 +74,7 @@ def test_new_authorities_may_stop_anywhere_and_the_nodes_still_admit_the_operato
             assert new.before == old.encode() != new.pem
 
 
+@pytest.mark.slow
 def test_an_application_gets_its_new_ca_before_its_certificate(toml: Path, room: Path) -> None:
     home = toml.parent
     CertificateAuthority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")

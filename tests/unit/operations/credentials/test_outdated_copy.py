@@ -93,6 +93,7 @@ def test_a_copy_that_has_missed_any_stage_is_refused(
     assert (ran.status, ran.err) == (0, "")
 
 
+@pytest.mark.slow
 async def test_status_names_the_next_command_until_the_change_is_finished(here: ClusterDir, cluster: Cluster) -> None:
     async def remedies() -> list[str]:
         node = cast("Any", Node(here.path.parents[1] / "web"))

@@ -65,6 +65,7 @@ async def test_a_renewal_that_misses_a_node_names_the_way_out(found: Path) -> No
     assert world.written == {}
 
 
+@pytest.mark.slow
 async def test_the_others_trust_both_authorities_and_keep_their_certificates(found: Path, toml: Path) -> None:
     world, news = lacking(), list[News]()
     await renews(found, world, "ams", report=news.append)
@@ -79,6 +80,7 @@ async def test_the_others_trust_both_authorities_and_keep_their_certificates(fou
     assert told.index("node replace ams") < told.index("certs renew")
 
 
+@pytest.mark.slow
 async def test_then_a_new_machine_comes_at_the_same_address(found: Path) -> None:
     world, news = lacking(), list[News]()
     await renews(found, world, "ams")
@@ -115,6 +117,7 @@ async def test_a_newcomer_that_is_lost_too_makes_room_for_the_next(found: Path) 
     assert next_step(found) == "flightmode certs renew"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lost", ["ams", "wit"])
 async def test_only_the_node_that_was_left_out_may_be_replaced(found: Path, lost: str) -> None:
     """The left-out node may be back by then, and would refuse a new node's certificate."""
@@ -127,6 +130,7 @@ async def test_only_the_node_that_was_left_out_may_be_replaced(found: Path, lost
         await replacing.reinstall(other, force=True)
 
 
+@pytest.mark.slow
 async def test_a_third_database_may_take_the_place_of_the_lost_witness(found: Path) -> None:
     with pytest.raises(RequestWrong, match="lost authority"):
         plan_third_database(load_cluster_dir(found), "par=10.0.0.4")
@@ -155,6 +159,7 @@ async def test_a_node_that_is_back_has_its_turn_and_is_left_out_no_longer(found:
     assert read_skipped_nodes(found) == ["wit"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("world", "without", "why"),
     [
@@ -173,6 +178,7 @@ async def test_nothing_is_changed_unless_that_node_is_all_that_the_cluster_lacks
     assert (world.written, read_skipped_nodes(found)) == ({}, [])
 
 
+@pytest.mark.slow
 async def test_an_application_s_machine_that_is_off_is_found_before_etcd_restarts(
     found: Path,
 ) -> None:

@@ -67,6 +67,7 @@ def assert_all_gone(old: set[bytes], toml: Path, world: RenewalWorld) -> None:
     assert [each for each in old if each in everything] == []
 
 
+@pytest.mark.slow
 async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Start) -> None:
     toml, world = start()
     old = list_own_secrets(toml, world)
@@ -163,6 +164,7 @@ async def test_nothing_changes_unless_the_whole_cluster_is_ready(start: Start) -
     assert not (toml.parent / RENEWAL_RECORD).exists()
 
 
+@pytest.mark.slow
 def test_the_plan_changes_nothing_and_says_what_is_left_to_the_operator(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -189,6 +191,7 @@ async def test_the_nodes_know_of_the_renewal_while_their_heartbeat_keys_differ(s
     assert (is_open(after_restarts), is_open(world.heartbeats[-1][1])) == (True, False)
 
 
+@pytest.mark.slow
 async def test_other_commands_name_the_renewal_that_was_cut(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     toml, world = start()
     monkeypatch.setattr(world, "roll_out", AsyncMock(side_effect=Cut))

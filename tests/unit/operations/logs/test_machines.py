@@ -87,6 +87,7 @@ async def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
         await until(lambda: {*psutil.Process().children()} <= others, "the commands have ended")
 
 
+@pytest.mark.slow
 async def test_lines_are_merged_by_time_across_time_zones(servers: Servers, capsys: Capsys) -> None:
     servers.write_postgres("ams", "2020-01-01 10:00:01.000 UTC a", "2020-01-01 10:00:03.000 UTC c")
     servers.write_postgres("fra", "2020-01-01 15:30:02.000 +0530 b", "\tb2", "2020-01-01 07:00:04.000 -03 d")
@@ -111,6 +112,7 @@ async def test_a_silent_machine_is_named_and_text_is_harmless(servers: Servers, 
     ]
 
 
+@pytest.mark.slow
 async def test_a_worker_is_chosen_by_its_unit(servers: Servers, capsys: Capsys) -> None:
     servers.write_journal(1, "sent")
     assert (await servers.type_logs(capsys, "--worker", "mail", "--machine", "fra")).status == 0
@@ -123,12 +125,14 @@ async def test_a_worker_is_chosen_by_its_unit(servers: Servers, capsys: Capsys) 
     assert re.findall(r"--unit=(\S+)", asked)[2:] == ["flightmode-staging-app.service"]
 
 
+@pytest.mark.slow
 async def test_a_log_that_can_t_be_read_is_no_empty_log(servers: Servers, capsys: Capsys) -> None:
     ran = await servers.type_logs(capsys, "--postgres", "--node", "ams", "--follow")
     assert (ran.status, ran.out) == (LogsIncomplete.exit_status, "")
     assert "ams can't read its log" in ran.err
 
 
+@pytest.mark.slow
 async def test_following_continues_where_it_was_cut_off(servers: Servers) -> None:
     servers.write_journal(1, "one")
     with servers.follow("agent", "ams", "wit") as (lines, told):
@@ -140,6 +144,7 @@ async def test_following_continues_where_it_was_cut_off(servers: Servers) -> Non
     assert str(told).count("No lines from wit") == 1
 
 
+@pytest.mark.slow
 async def test_following_a_file_survives_its_rotation(servers: Servers) -> None:
     servers.write_postgres("ams", "one")
     with servers.follow("postgres", "ams") as (lines, _):
@@ -151,6 +156,7 @@ async def test_following_a_file_survives_its_rotation(servers: Servers) -> None:
     assert [each.text for each in lines] == ["one", "two", "333", "444", "555"]
 
 
+@pytest.mark.slow
 async def test_the_access_log_is_read_across_its_files(
     servers: Servers, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:

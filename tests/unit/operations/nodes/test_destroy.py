@@ -78,6 +78,7 @@ def typed(made: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch, said: str
     return flightmode(capsys, "destroy", *words, "--config", made)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("said", ["main\n", "yes\n", "y\n", "SHOP\n", "shop!\n"])
 def test_a_wrong_name_touches_nothing(
     said: str, made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
@@ -139,6 +140,7 @@ def test_its_name_lets_it_begin(
     assert door.knocks > 0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["ber", "AMS", ""])
 def test_only_machines_that_there_are_can_be_left_out(
     name: str, made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch

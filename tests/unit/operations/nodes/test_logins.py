@@ -80,6 +80,7 @@ def test_a_destination_has_one_meaning_or_none(text: str, parts: tuple[object, .
     assert tuple((parse_destination(text) or {}).values()) == parts
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("block", "provision", "options", "own"),
     [
@@ -98,6 +99,7 @@ def test_an_address_takes_its_block(ssh_config: Path, block: str, provision: Any
     }
 
 
+@pytest.mark.slow
 def test_an_alias_counts_only_while_it_leads_to_the_machine(
     ssh_config: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -111,6 +113,7 @@ def test_an_alias_counts_only_while_it_leads_to_the_machine(
             assert hints == [f"-p 2200 debian@{goal}", "-p 2222 ubuntu@10.0.0.2", "root@10.0.0.3"]
 
 
+@pytest.mark.slow
 def test_a_command_asks_once_where_an_alias_leads(ssh_config: Path, toml: Path, tmp_path: Path) -> None:
     cluster_dir = edit(toml, ams={"host": "10.0.0.4", "ssh_alias": "box"})
     ssh_config.write_text(f'{BOX}Match exec "echo >> {tmp_path}/looks"\n')
@@ -118,6 +121,7 @@ def test_a_command_asks_once_where_an_alias_leads(ssh_config: Path, toml: Path, 
     assert (tmp_path / "looks").read_text() == "\n"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("ssh_config")
 @pytest.mark.parametrize(("node", "adopt"), [("box", "10.0.0.4"), ("10.0.0.4", "box")])
 def test_adopt_logs_in_like_its_node(

@@ -91,6 +91,7 @@ async def test_the_name_of_an_old_disk_is_refused_before_the_first_replacement(t
     assert (world.told, read_config_text(toml)) == ([], before)
 
 
+@pytest.mark.slow
 async def test_a_move_that_was_cut_off_goes_on(toml: Path) -> None:
     text, world = elsewhere(read_config_text(toml)), World()
     world.cut_at("wit is taken off")

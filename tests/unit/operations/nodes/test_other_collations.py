@@ -19,6 +19,7 @@ NEWER = {"10.0.0.4": "13"}
 REFUSAL = r"(?s)glibc 2\.41.* glibc 2\.36.*emails \(shop\).*REINDEX DATABASE.*--reindex-later"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("out", ["ams", "fra", "wit"])
 async def test_a_machine_with_other_collations_is_refused_before_any_change(toml: Path, out: str) -> None:
     world = World(debian=NEWER, dependent_indexes=["emails"])

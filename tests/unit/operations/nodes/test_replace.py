@@ -65,6 +65,7 @@ async def test_the_cache_leaves_first_and_again_after_an_interruption(toml: Path
     assert world.told[:4] == ["the cache leaves ams", "fra leads", FOLLOW, "the cache leaves ams"]
 
 
+@pytest.mark.slow
 async def test_a_node_whose_cache_cannot_leave_is_replaced_only_once_it_is_off(toml: Path) -> None:
     replace_file_text(toml, before := f"{read_config_text(toml)}\n[cache]\nmemory_mb = 32\n")
     world = World(writes="fra", alive={"fra", "wit"}, broken={"ams"})
@@ -85,6 +86,7 @@ async def test_a_connection_that_breaks_while_the_cache_leaves_ends_the_replacem
     assert (world.told, read_config_text(toml)) == (["the cache leaves ams"], before)
 
 
+@pytest.mark.slow
 async def test_the_primary_stays_if_its_standby_lacks_an_extension(toml: Path) -> None:
     world, before = World(lacks_library={"fra"}), read_config_text(toml)
     with pytest.raises(RequestRefused, match=r"queries would fail on fra: no vector\.so"):
@@ -122,11 +124,13 @@ async def test_a_primary_whose_slot_would_be_lost_is_not_replaced(toml: Path) ->
     assert (read_config_text(toml), world.told) == (before, [])
 
 
+@pytest.mark.slow
 async def test_a_locale_that_can_be_generated_refuses_no_machine(toml: Path) -> None:
     await exchanging(toml, World(locales={"fra": "C\nfo_FO.UTF-8\n"})).replace_node(by("10.0.0.4"))
     assert "par" in read_config_text(toml)
 
 
+@pytest.mark.slow
 async def test_each_database_node_gets_a_missing_locale_before_it_starts(toml: Path) -> None:
     world, here = (
         World(locales={"fra": "C\nfo_FO.UTF-8\nx; reboot\n"}),
@@ -201,6 +205,7 @@ def test_the_new_machine_has_the_ports_that_clients_know(toml: Path) -> None:
         assert exchange.settings == here.config.nodes["fra"].model_copy(update={"host": "10.0.0.4"})
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("host", "days"), [("10.0.0.2", -1), ("10.0.0.99", 9)])
 async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_once(
     toml: Path, host: str, days: int
@@ -216,7 +221,7 @@ async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_on
 # ---------------------------------------------------------- the leader changes meanwhile
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["etcd is asked", FOLLOW])
 async def test_who_goes_hands_over_again_when_it_has_taken_over_since(toml: Path, event: str) -> None:
     """The new file lacks the old node, so the others would neither follow it nor take over."""
@@ -242,6 +247,7 @@ async def test_who_goes_and_leads_alone_is_let_go_by_nobody(toml: Path) -> None:
     assert world.told[:2] == ["fra leads", FOLLOW]
 
 
+@pytest.mark.slow
 async def test_who_takes_over_while_the_others_hear_of_it_hands_over_before_they_do(
     toml: Path,
 ) -> None:
@@ -337,6 +343,7 @@ async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, even
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_nobody_else_goes_meanwhile_and_nobody_comes_back(toml: Path) -> None:
     world = World()
     await cut_off(toml, world, "etcd is asked")
@@ -353,6 +360,7 @@ async def test_nobody_else_goes_meanwhile_and_nobody_comes_back(toml: Path) -> N
     assert world.told == []
 
 
+@pytest.mark.slow
 async def test_a_newcomer_whose_disk_was_emptied_is_another_member(toml: Path) -> None:
     world = World()
     await cut_off(toml, world, "provision par fra wit")
@@ -400,7 +408,7 @@ async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(tom
     require_nothing_pending(load_cluster_dir(toml))
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", [set(), {"ams"}])
 async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set[str]) -> None:
     news = list[News]()
@@ -411,6 +419,7 @@ async def test_a_machine_that_keeps_its_secrets_is_named(toml: Path, broken: set
     assert "secrets renew" in str(news)
 
 
+@pytest.mark.slow
 async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) -> None:
     news, world = list[News](), World(alive={"ams", "wit"})
     await begin_reinstall(load_cluster_dir(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
@@ -418,6 +427,7 @@ async def test_the_old_disk_of_a_machine_that_comes_anew_is_named(toml: Path) ->
     assert "old disk of fra" in next(judge_left_secrets(toml)).what
 
 
+@pytest.mark.slow
 async def test_a_fresh_machine_that_is_uninstalled_does_not_hide_the_old_disk(toml: Path) -> None:
     news, world = list[News](), await anew_cut_off(toml, FOLLOW)
     await NodeReplacer(toml, wait_s=0.5, report=news.append, access=world).replace_node(by("10.0.0.4", out="fra"))
@@ -457,6 +467,7 @@ async def anew_cut_off(toml: Path, event: str) -> World:
     return world
 
 
+@pytest.mark.slow
 async def test_a_machine_that_comes_anew_is_another_member(toml: Path) -> None:
     world = World(alive={"ams", "wit"})
     await anew(toml, world)
@@ -491,7 +502,7 @@ async def test_a_machine_that_does_not_fit_costs_etcd_no_member(toml: Path) -> N
         require_nothing_pending(load_cluster_dir(toml))
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["finish", "again"])
 async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, way: str) -> None:
     """This holds even while the node responds: its agent runs, but its etcd member was removed."""
@@ -506,6 +517,7 @@ async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, 
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_a_member_that_has_started_is_struck_off_by_no_second_run(toml: Path) -> None:
     world = await anew_cut_off(toml, "provision ams fra wit")
     world.started("fra", 100)
@@ -514,6 +526,7 @@ async def test_a_member_that_has_started_is_struck_off_by_no_second_run(toml: Pa
     assert numbers(world) == [1, 3, 100]
 
 
+@pytest.mark.slow
 async def test_one_whose_disk_is_gone_again_is_struck_off_by_a_second_run(toml: Path) -> None:
     """Otherwise it would vote again under a member ID whose earlier votes it has forgotten."""
     world = await anew_cut_off(toml, "provision ams fra wit")
@@ -522,6 +535,7 @@ async def test_one_whose_disk_is_gone_again_is_struck_off_by_a_second_run(toml: 
     assert numbers(world) == [1, 3, 101]
 
 
+@pytest.mark.slow
 async def test_one_that_leads_by_now_is_not_struck_off(toml: Path) -> None:
     world = await anew_cut_off(toml, "etcd is asked")
     reinstall_record_path(toml, "fra").parent.mkdir(exist_ok=True)
@@ -557,6 +571,7 @@ async def test_a_key_that_a_staying_node_s_release_refuses_changes_nothing(toml:
     assert (world.told, read_config_text(toml)) == ([], before)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_successor", [True, False])
 async def test_an_unfit_application_machine_changes_nothing(has_successor: bool, toml: Path) -> None:
     replace_file_text(toml, before := f'{read_config_text(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')

@@ -38,6 +38,7 @@ async def reinstall(toml: Path, name: str) -> list[News]:
     return news
 
 
+@pytest.mark.slow
 async def test_a_reinstall_revokes_also_the_certificate_from_before_a_renewal(
     toml: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -50,6 +51,7 @@ async def test_a_reinstall_revokes_also_the_certificate_from_before_a_renewal(
     assert read_serial(toml, "fra") not in read_revoked(toml, "ams")
 
 
+@pytest.mark.slow
 async def test_a_revocation_restarts_nothing_on_the_nodes_that_hold_the_quorum(toml: Path) -> None:
     before = list_files(toml, "ams")
     await reinstall(toml, "fra")

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.unit.operations.fake_cluster import World
 from tests.unit.operations.nodes.replace_setup import FOLLOW, by, exchanging
 
@@ -13,6 +15,7 @@ async def test_the_outgoing_machine_loses_its_seat_before_its_member(toml: Path)
     assert (seats, world.members.seats) == ({None}, {"ams": None, "par": 100})
 
 
+@pytest.mark.slow
 async def test_a_member_that_joined_before_its_data_was_cleared_gets_no_vote(toml: Path) -> None:
     world = World()
     world.when = lambda event: world.started("fra", 100) if event == FOLLOW else None

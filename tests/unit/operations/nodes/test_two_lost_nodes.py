@@ -58,6 +58,7 @@ async def test_two_lost_machines_come_back_one_after_the_other(
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_a_person_is_told_who_is_still_lost(toml: Path) -> None:
     news: list[object] = []
     world = one_left({"wit"})
@@ -66,6 +67,7 @@ async def test_a_person_is_told_who_is_still_lost(toml: Path) -> None:
     assert f"flightmode node replace wit --config {toml}" in news[-1].text
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("event", [FOLLOW, "provision ams fra"])
 async def test_one_that_was_cut_off_is_finished_while_another_is_lost(toml: Path, event: str) -> None:
     world = one_left({"wit"})
@@ -91,6 +93,7 @@ async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Pa
     require_nothing_pending(load_cluster_dir(toml))
 
 
+@pytest.mark.slow
 async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: Path) -> None:
     """The witness is running.  Only its ssh login fails while fra is replaced."""
     world = World(alive={"ams", "wit"}, away={"wit"})

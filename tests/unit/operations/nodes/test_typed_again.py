@@ -13,6 +13,7 @@ from tests.unit.operations.fake_cluster import Cut, World
 from tests.unit.operations.nodes.replace_setup import FOLLOW, by, exchanging
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("out", "same", "others"),
     [

@@ -13,6 +13,7 @@ from tests.unit.operations.fake_cluster import World
 from tests.unit.operations.nodes.replace_setup import by, exchanging
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("later", "drops", "refusal"),
     [(0, False, None), (1, False, "1 older log"), (None, False, "it is unknown"), (None, True, None)],

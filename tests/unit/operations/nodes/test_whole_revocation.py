@@ -28,6 +28,7 @@ from tests.unit.operations.nodes.revocation_setup import list_files, read_revoke
 APP = '\n[provision.apps.web]\nhost = "10.0.0.9"\n'
 
 
+@pytest.mark.slow
 async def test_a_copy_that_has_missed_a_renewal_replaces_no_node(toml: Path, tmp_path: Path) -> None:
     outdated = shutil.copytree(toml.parent, tmp_path / "copy") / toml.name
     issue_certificates(load_cluster_dir(toml))
@@ -65,6 +66,7 @@ async def revoke(toml: Path, *, is_blank: bool, is_new: bool = False, is_restore
     )
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_departed_application_machine_loses_all_its_certificates(toml: Path, is_removed: bool) -> None:
     set_apps(toml, APP)

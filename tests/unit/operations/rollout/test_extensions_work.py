@@ -41,6 +41,7 @@ WELL, OLDER = (
 BROKEN = RemoteCommandResult(3, "", "ERROR:  no file timescaledb-2.19.2")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("primary", "standby", "refusal"),
     [

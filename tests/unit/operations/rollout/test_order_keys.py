@@ -30,6 +30,7 @@ def list_installed(world: World) -> list[OrderKeys]:
     return [parse_order_keys(each.decode()) for each in files]
 
 
+@pytest.mark.slow
 def test_copies_of_a_directory_without_a_key_create_the_same_one(toml: Path) -> None:
     home = toml.parent
     config = load_cluster_dir(toml).config
@@ -44,6 +45,7 @@ def test_copies_of_a_directory_without_a_key_create_the_same_one(toml: Path) -> 
     assert f"secrets/{ORDER_KEY}" not in load_host_bundle(config, toml, "wit").files
 
 
+@pytest.mark.slow
 def test_a_created_key_leaves_the_signing_of_stored_records_to_the_upgrade_to_0_3_0(toml: Path) -> None:
     path = toml.parent / "secrets" / ORDER_KEY
     path.unlink()
@@ -51,6 +53,7 @@ def test_a_created_key_leaves_the_signing_of_stored_records_to_the_upgrade_to_0_
     assert path.read_text().split() == [key, "accept-unsigned"]
 
 
+@pytest.mark.slow
 def test_the_word_accept_unsigned_in_a_saved_directory_is_no_key_and_reaches_no_node(toml: Path) -> None:
     write_private(toml.parent / "secrets" / ORDER_KEY, "key\naccept-unsigned\n")
     assert read_order_keys(toml.parent / "secrets") == OrderKeys(("key",))

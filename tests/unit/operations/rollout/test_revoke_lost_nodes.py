@@ -129,6 +129,7 @@ async def test_new_machines_get_no_key_of_the_lost_ones(toml: Path, hosts: Hosts
     assert read_serial(toml, "ams") not in read_revoked(toml, "wit")
 
 
+@pytest.mark.slow
 async def test_a_skipped_node_keeps_its_certificate_while_a_database_runs(toml: Path, hosts: Hosts) -> None:
     hosts.installed, kept = {"ams"}, {read_serial(toml, "ams"), read_serial(toml, "wit")}
     await restore(toml, "ams", "fra")
@@ -151,6 +152,7 @@ async def test_a_renamed_or_skipped_node_is_revoked_too(toml: Path, hosts: Hosts
     assert old <= read_revoked(toml, "ams")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 async def test_a_restore_does_not_wait_for_the_key_of_the_ca(toml: Path) -> None:
     load_hosts(toml)
@@ -159,6 +161,7 @@ async def test_a_restore_does_not_wait_for_the_key_of_the_ca(toml: Path) -> None
     assert list_left_secrets_records(toml)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("from_backup", [False, True])
 async def test_the_plan_of_provision_changes_no_file(toml: Path, from_backup: bool) -> None:
@@ -171,6 +174,7 @@ async def test_the_plan_of_provision_changes_no_file(toml: Path, from_backup: bo
     assert ("revokes" in str(report.mock_calls)) == from_backup
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("verb", ["config apply", "upgrade", "upgrade --system"])
 def test_the_plan_of_a_rolling_change_changes_no_file(
@@ -186,6 +190,7 @@ def test_the_plan_of_a_rolling_change_changes_no_file(
     assert read_tree(toml) == before
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 def test_a_draft_plans_the_same_files_pins_host_keys_and_names_real_paths(toml: Path) -> None:
     load_hosts(toml)  # This issues the missing certificates.
@@ -220,6 +225,7 @@ async def test_a_copy_without_the_ca_does_not_open_etcd_to_revoked_certificates(
         await plan()
 
 
+@pytest.mark.slow
 async def test_a_later_run_for_the_standby_leaves_the_restored_node_its_certificate(toml: Path, hosts: Hosts) -> None:
     await restore(toml, "ams")
     hosts.installed, kept = {"ams"}, read_serial(toml, "ams")
@@ -227,6 +233,7 @@ async def test_a_later_run_for_the_standby_leaves_the_restored_node_its_certific
     assert kept not in read_revoked(toml, "fra")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("answers", ["production", "revoked", "stranger"])
 async def test_a_restore_revokes_nothing_while_production_answers(toml: Path, tmp_path: Path, answers: str) -> None:
@@ -290,7 +297,7 @@ async def test_silence_alone_revokes_nothing(toml: Path) -> None:
     assert {each.stem for each in list_left_secrets_records(toml)} >= {*NODES, "web"}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("options", [(), ("--run-jobs",), ("--take-web-traffic",)])
 def test_either_option_says_that_production_is_gone(
@@ -301,6 +308,7 @@ def test_either_option_says_that_production_is_gone(
     assert ("revokes the earlier" if options else "no certificate is revoked") in " ".join((ran.out + ran.err).split())
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 async def test_only_a_real_run_finishes_renames_on_a_host(toml: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(provision, "plan_all_hosts", plan_all_hosts)

@@ -77,6 +77,7 @@ def test_each_site_gets_only_its_own_bucket_and_key(home: Path) -> None:
         assert variables["AWS_S3_ENDPOINT_URL"] == "https://s3.example.org"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("uri_style", "addressing_style"), [("path", "path"), ("host", "virtual")])
 def test_the_address_has_boto3_s_words(home: Path, uri_style: str, addressing_style: str) -> None:
     config = parse_config(f'{TEXT}\n{APP}{TABLE}uri_style = "{uri_style}"\nregion = "fsn1"\n')
@@ -111,6 +112,7 @@ def test_the_staging_site_gets_production_s_key_under_no_name(home: Path) -> Non
         build_staging_environment(load(home), home, "postgresql://copy")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["backup-key", "backup-second-key", "status-key"])
 def test_the_application_never_gets_a_key_of_flightmode(home: Path, name: str) -> None:
     key = "a-borrowed-key"
@@ -142,6 +144,7 @@ def test_regain_saves_the_key_in_its_own_files(home: Path) -> None:
     assert build_app_environment(config, home) == variables
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("finding", "options", "stops"),
     [

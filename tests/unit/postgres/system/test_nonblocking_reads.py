@@ -28,6 +28,7 @@ async def test_what_answers_is_told(tmp_path: Path) -> None:
     assert await answer(NonblockingReader(), "a file", (tmp_path / "file").read_text) == "here"
 
 
+@pytest.mark.slow
 async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
     hanging: Path,
 ) -> None:
@@ -61,6 +62,7 @@ async def test_what_goes_wrong_is_told(tmp_path: Path) -> None:
         await answer(NonblockingReader(), "a file", (tmp_path / "none").read_text)
 
 
+@pytest.mark.slow
 async def test_a_failed_read_does_not_hold_the_one_before() -> None:
     class BrokenDisk(OSError):
         """A built-in error takes no weak reference."""

@@ -155,6 +155,7 @@ async def test_where_the_leader_still_has_it_nothing_is_fetched(scene: Scene) ->
     assert scene.files() == before
 
 
+@pytest.mark.slow
 async def test_a_segment_that_is_on_its_way_to_the_storage_is_waited_for(scene: Scene) -> None:
     name = scene.path(HELD - 1).name
     scene.late[name] = scene.repository.stored.pop(name)

@@ -58,6 +58,7 @@ def plan_edit(text: str, facts: HostFacts, name: str = "ams") -> HostPlan:
     return plan_host_steps(parse_config(text), build_host(text, name), facts, RELEASE, NOW_S)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
 @pytest.mark.parametrize(
     "text",
@@ -73,6 +74,7 @@ def list_restarted(plan: HostPlan) -> list[str]:
     return [unit for unit in (AGENT, STEWARD, PROXY) if any(unit in title for title in plan.step_titles)]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("line", ['health_path = "/up"', 'check_path = "/"', 'run_once = ["mail"]', 'database = "b"'])
 @pytest.mark.parametrize(("name", "readers"), [("ams", [STEWARD, PROXY]), ("wit", [STEWARD]), ("web", [PROXY])])
 def test_only_the_readers_restart_also_after_an_interruption(line: str, name: str, readers: list[str]) -> None:
@@ -89,6 +91,7 @@ def test_an_edit_of_the_automatic_rollback_restarts_no_agent() -> None:
     assert list_restarted(plan_edit(f'{BEFORE}[alerts]\nrollback = "never"\n', build_facts())) == [STEWARD, PROXY]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("old", "new", "is_unread"),
     [
@@ -114,6 +117,7 @@ def test_an_edit_that_a_service_reads_restarts_it() -> None:
     assert not any(each.keeps_time for step in plan.steps for each in step.files)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("toml", [BEFORE.replace("8MB", "9MB"), "[half", "app = 1"], ids=["edited", "cut", "no table"])
 def test_the_host_s_own_file_decides(toml: str) -> None:
     assert {*plan_edit(VARIABLE, build_facts(toml=toml)).step_titles} >= RESTARTS
@@ -173,12 +177,14 @@ def test_a_first_application_restarts_the_services() -> None:
     assert {*plan_edit(BEFORE, facts).step_titles} >= RESTARTS
 
 
+@pytest.mark.slow
 def test_a_restart_that_is_owed_stays_due() -> None:
     interrupted = replace(build_facts(), written_s={TOML: 20.0}, began_s={AGENT: 10.0, STEWARD: 10.0})
     for facts in (interrupted, replace(build_facts(), release="older"), replace(build_facts(), toml=b"")):
         assert {*plan_edit(VARIABLE, facts).step_titles} >= RESTARTS
 
 
+@pytest.mark.slow
 def test_the_new_file_has_the_time_of_the_old_one_and_replaces_no_other(tmp_path: Path) -> None:
     async def put(path: str, content: bytes, **_: object) -> None:
         await asyncio.to_thread(Path(path).write_bytes, content)
@@ -203,6 +209,7 @@ def test_the_new_file_has_the_time_of_the_old_one_and_replaces_no_other(tmp_path
     assert (tmp_path / "stamp").stat().st_mtime > path.stat().st_mtime == 5.5
 
 
+@pytest.mark.slow
 def test_no_service_reads_a_key_that_restarts_nothing() -> None:
     root = Path(flightmode.__file__).parent
     keys = (*UNREAD_APP_KEYS, *(f"staging.{each}" for each in UNREAD_STAGING_KEYS))

@@ -147,6 +147,7 @@ async def test_an_unreachable_machine_is_an_obstacle_only_if_it_is_to_get_the_re
         await supported_release.require_supported_release(cluster_dir, needed=["fra"])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "answer",
     [

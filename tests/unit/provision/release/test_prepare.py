@@ -25,6 +25,7 @@ from tests.unit.provision.release.prepare_setup import ROLES, Host, name_roles, 
 __all__ = ["poll_often", "rust_mirror"]
 
 
+@pytest.mark.slow
 async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
     tmp_path: Path,
 ) -> None:
@@ -48,6 +49,7 @@ async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
     assert hosts["ams"].calls("swap") == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("can_swap", [True, False])
 async def test_a_running_node_of_1_gb_compiles_only_with_a_swap_file(tmp_path: Path, can_swap: bool) -> None:
     host = Host(tmp_path / "ams")
@@ -63,6 +65,7 @@ async def test_a_running_node_of_1_gb_compiles_only_with_a_swap_file(tmp_path: P
     assert (host.calls("malloc") == ["narenas:1,dirty_decay_ms:0"]) == can_swap
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("error", "why"),
     [
@@ -88,6 +91,7 @@ async def test_a_failed_build_says_why_and_no_step_begins(tmp_path: Path, error:
     assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("is_missing", "why"),
     [(True, "could not download Rust.*FLIGHTMODE_RUST_MIRROR.*404"), (False, "does not have the pinned SHA-256")],
@@ -119,6 +123,7 @@ async def test_a_wrong_mirror_is_refused_before_any_change(
     assert set(host.ran) == {LOOK}
 
 
+@pytest.mark.slow
 async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
     tmp_path: Path,
 ) -> None:
@@ -162,6 +167,7 @@ def make_checkout(here: Host, monkeypatch: pytest.MonkeyPatch, cargo_version: st
     return mine
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("cargo_version", ["cargo 1.99.1 (1a2b3c4d5 2026-10-01)", ""])
 async def test_a_host_compiles_for_a_checkout_whose_rust_is_too_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cargo_version: str
@@ -264,6 +270,7 @@ def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_rol
         choose(full, replace(wit, compiles=True), web)
 
 
+@pytest.mark.slow
 async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc_must_too(
     tmp_path: Path,
 ) -> None:
@@ -293,6 +300,7 @@ async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> No
         await prepare_all(release_from_source(source()), {"ams": host}, print)
 
 
+@pytest.mark.slow
 async def test_the_host_with_the_oldest_glibc_compiles_for_all(tmp_path: Path) -> None:
     hosts = {name: Host(tmp_path / name, debian=name) for name in ("13", "26.04", "24.04")}
     await prepare_all(release_from_source(source()), hosts, lambda _: None)

@@ -73,6 +73,7 @@ async def test_each_processor_gets_its_wheel_and_a_later_run_needs_no_file(dist:
     assert await prepare(install_from(dist.as_uri()), tmp_path) == ([], "")
 
 
+@pytest.mark.slow
 async def test_a_missing_wheel_is_named_and_a_server_compiles(dist: Path, tmp_path: Path) -> None:
     (dist / FOR_ARM).unlink()
     compilers, said = await prepare(install_from(dist.as_uri()), tmp_path)
@@ -164,7 +165,7 @@ async def test_wheels_come_from_the_installed_ones_https_folder(forge: str, tmp_
     assert (await prepare(install_from(f"{forge}/release"), tmp_path))[0] == []
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("folder", "why"),
     [
@@ -183,6 +184,7 @@ async def test_a_failed_download_says_why_and_servers_compile(forge: str, dist: 
     assert why in said
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("variable", "value", "why"),
     [

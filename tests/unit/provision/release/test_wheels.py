@@ -39,6 +39,7 @@ def test_binaries_fit_hosts_with_their_processor_and_their_glibc() -> None:
             assert fits(Binaries.from_outputs({**binaries().outputs, name: wrong})) == [False] * 3
 
 
+@pytest.mark.slow
 def test_the_real_binaries_fit_this_processor_and_no_other() -> None:
     places = os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"]))
     programs = (Path(shutil.which(name, path=places) or name).read_bytes() for name in PROGRAMS)
@@ -116,6 +117,7 @@ def test_a_named_wheel_supplies_the_binaries_if_it_has_the_same_rust_sources(
         release_from_source(source())
 
 
+@pytest.mark.slow
 def test_a_checkout_gives_its_commit_and_its_sources_but_not_its_binaries() -> None:
     found = read_source(ROOT / "flightmode", distribution("flightmode"))
     assert (found.checkout, found.binaries, found.version) == (ROOT, None, version_with_commit())

@@ -46,7 +46,7 @@ async def test_a_node_that_comes_anew_is_another_member_and_is_announced_once() 
     assert await add_member(members.calls, CONFIG, "fra") == first
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", [1, 2, 3])
 async def test_what_etcd_does_not_answer_just_now_is_done_all_the_same(silent: int) -> None:
     """etcd refuses changes during an election, and for 5 s after a member has connected."""

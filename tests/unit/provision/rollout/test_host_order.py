@@ -272,6 +272,7 @@ esac
 """
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("load", "state", "ended", "told", "restarts"),
     [

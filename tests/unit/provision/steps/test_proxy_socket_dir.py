@@ -88,6 +88,7 @@ def test_a_relative_path_starts_at_the_toml_of_the_host(tmp_path: Path) -> None:
     assert build_desired_host(config, "web", bundle(toml("sockets"))).proxy_writes == "/etc/flightmode/sockets"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("directory", "line"),
     [
@@ -147,6 +148,7 @@ def test_the_script_changes_no_directory_of_others(room: Path) -> None:
     assert (rights(room), rights(room / "empty")) == (("root", 0o755), ("root", 0o1777))
 
 
+@pytest.mark.slow
 @as_root
 def test_the_script_opens_what_an_older_proxy_has_used_and_nothing_behind_a_link(
     room: Path,

@@ -214,6 +214,7 @@ async def test_the_oom_killer_takes_apt_first_and_systemd_keeps_the_proxy(tmp_pa
     assert "OOMPolicy=continue" in proxy_unit(CONFIG, "flightmode").splitlines()
 
 
+@pytest.mark.slow
 async def test_real_apt_answers_through_the_launcher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Apt(tmp_path) as apt:
         monkeypatch.setenv("APT_CONFIG", str(apt.config))

@@ -171,6 +171,7 @@ def test_a_kernel_counts_also_when_a_point_release_has_taken_over_its_fixes() ->
     assert count_security_updates(said) == 2
 
 
+@pytest.mark.slow
 async def test_apt_itself_says_what_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The real apt runs with a private configuration: one package and one security archive."""
     with Apt(tmp_path) as apt:

@@ -116,6 +116,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return ams
 
 
+@pytest.mark.slow
 async def test_debug_is_refused_before_any_restart(machine: Machine) -> None:
     machine.install(Settings())
     with pytest.raises(ReleaseMisconfigured, match=r"(?s)DEBUG is on.*provision --despite-findings"):
@@ -171,6 +172,7 @@ async def test_a_previous_command_that_cannot_be_followed_stops_nothing(machine:
     assert "previous settings could not be checked" in str(machine.news)
 
 
+@pytest.mark.slow
 async def test_a_probe_that_cannot_start_stops_nothing(machine: Machine) -> None:
     machine.install(Settings())
     machine.program("bin/systemd-run", "#!/bin/sh\nexit 1")
@@ -196,6 +198,7 @@ async def test_a_plain_restart_and_a_password_change_load_nothing(
     assert machine.list_probed_modes() == []
 
 
+@pytest.mark.slow
 async def test_going_back_after_an_interrupted_change_loads_nothing(machine: Machine) -> None:
     machine.install(Settings())
     machine.install(Settings({"FLASK_DEBUG": "1"}), "etc/before")

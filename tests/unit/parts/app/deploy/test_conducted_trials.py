@@ -16,7 +16,7 @@ from flightmode.model.app.releases import OrderKind
 from flightmode.parts.app.deploy.drains import DeployTraffic
 from flightmode.parts.app.deploy.rules.catch_up import find_catch_up_reason
 from flightmode.parts.app.deploy.rules.orders import open_trial
-from tests.tiers.marks import every_other_in_core
+from tests.tiers.marks import sample_in_core
 from tests.unit.parts.app.deploy.conducted_cluster import Cluster
 from tests.unit.parts.app.deploy.two_machines import Killed
 
@@ -41,6 +41,7 @@ async def test_a_trial_that_helps_takes_both_machines_back(cluster: Cluster) -> 
     assert (outcome.result.release, outcome.seen) == ("b", "what was seen")
 
 
+@pytest.mark.slow
 async def test_a_trial_that_does_not_help_goes_forward_again(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     cluster.is_going_back_better = False
@@ -61,6 +62,7 @@ async def deploy_and_order_trial(cluster: Cluster, suspicion: Suspicion = ERRORS
     await order_trial(cluster, suspicion)
 
 
+@pytest.mark.slow
 async def test_a_trial_for_tasks_is_judged_on_all_machines_and_may_be_repeated(cluster: Cluster) -> None:
     going_back = "drain ams, b ams, undrain ams, judge ams, drain fra, b fra, undrain fra, judge ams fra"
     await deploy_and_order_trial(cluster, TASKS)
@@ -79,6 +81,7 @@ async def test_a_trial_for_tasks_is_judged_on_all_machines_and_may_be_repeated(c
     assert cluster.story == going_back
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("suspicion", "is_last"), [(ERRORS, True), (Suspicion(Symptom.SLOW_PAGES, "slow"), False)])
 async def test_only_a_trial_for_errors_ends_the_watch(cluster: Cluster, suspicion: Suspicion, *, is_last: bool) -> None:
     await deploy_and_order_trial(cluster, suspicion)
@@ -99,6 +102,7 @@ def refuse_traffic_step(patch: pytest.MonkeyPatch, step: str, number: int) -> No
     patch.setattr(DeployTraffic, step, refuse)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("step", ["drain_machine", "undrain_machine"])
 @pytest.mark.parametrize(("number", "is_better", "wanted"), [(1, True, "c"), (2, True, "b"), (2, False, "c")])
 async def test_a_catch_up_ends_an_unfinished_trial_by_its_verdict(
@@ -117,6 +121,7 @@ async def test_a_catch_up_ends_an_unfinished_trial_by_its_verdict(
     assert find_catch_up_reason(record, dict.fromkeys(cluster.hosts, wanted)) == ""
 
 
+@pytest.mark.slow
 async def test_a_catch_up_does_not_undo_a_person_s_unfinished_rollback(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,7 +136,7 @@ async def test_a_catch_up_does_not_undo_a_person_s_unfinished_rollback(
 
 
 @pytest.mark.parametrize("is_better", [True, False])
-@pytest.mark.parametrize("changes", every_other_in_core(range(1, 31, 3)))
+@pytest.mark.parametrize("changes", sample_in_core(range(1, 31, 3), 13))
 async def test_an_interrupted_trial_for_tasks_ends_by_its_verdict(
     cluster: Cluster, changes: int, *, is_better: bool
 ) -> None:
@@ -149,7 +154,7 @@ async def test_an_interrupted_trial_for_tasks_ends_by_its_verdict(
 
 
 @pytest.mark.parametrize("is_better", [True, False])
-@pytest.mark.parametrize("changes", every_other_in_core(range(1, 19)))
+@pytest.mark.parametrize("changes", sample_in_core(range(1, 19), 5, 13))
 async def test_an_interrupted_trial_keeps_its_verdict_and_goes_back_only_once(
     cluster: Cluster, changes: int, *, is_better: bool
 ) -> None:

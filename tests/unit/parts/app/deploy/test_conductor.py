@@ -36,7 +36,7 @@ from flightmode.parts.app.deploy.rules.orders import Orderer, open_order
 from flightmode.parts.app.machines import deploy_machines
 from flightmode.parts.app.machines.lock_scripts import BUSY
 from flightmode.remote.port import RemoteCommandResult
-from tests.tiers.marks import every_other_in_core
+from tests.tiers.marks import sample_in_core
 from tests.unit.parts.app.deploy import conducted_cluster
 from tests.unit.parts.app.deploy.conducted_cluster import ARCHIVE, DIGEST, Cluster, Runner, count_start
 from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY, Host, Killed
@@ -52,6 +52,7 @@ async def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     return deployed
 
 
+@pytest.mark.slow
 async def test_the_cluster_learns_the_history_from_the_machines(cluster: Cluster) -> None:
     assert cluster.story == ""
     assert (await cluster.read()).deploys.history == ("a", "b")
@@ -79,6 +80,7 @@ async def test_a_release_that_fails_for_customers_never_reaches_the_second_machi
     assert (record.watch, record.return_watch.release, record.return_watch.previous) == (None, "c", "b")
 
 
+@pytest.mark.slow
 async def test_the_alarm_about_the_previous_release_lasts_until_a_deploy_succeeds(cluster: Cluster) -> None:
     failing = ReturnWatch("c", "b", 0.0, harm="a page fails")
     await cluster.records.update(lambda record: replace(record, return_watch=failing))
@@ -90,6 +92,7 @@ async def test_the_alarm_about_the_previous_release_lasts_until_a_deploy_succeed
     assert (await cluster.read()).return_watch is None
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("rollback", "during_flight", "release"),
     [("never", True, "c"), ("in-flight", False, "c"), ("in-flight", True, "b"), ("always", False, "b")],
@@ -112,7 +115,7 @@ async def test_a_damaged_upload_reaches_no_machine(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("harm", ["", "errors"])
-@pytest.mark.parametrize("changes", every_other_in_core(range(1, 17)))
+@pytest.mark.parametrize("changes", sample_in_core(range(1, 17), 5, 11))
 async def test_the_next_conductor_finishes_a_deploy(cluster: Cluster, changes: int, harm: str) -> None:
     cluster.lives = changes
     cluster.harm = harm
@@ -125,7 +128,7 @@ async def test_the_next_conductor_finishes_a_deploy(cluster: Cluster, changes: i
     assert not harm or "c fra" not in cluster.events
 
 
-@pytest.mark.parametrize("changes", every_other_in_core(range(1, 19)))
+@pytest.mark.parametrize("changes", sample_in_core(range(1, 19), 5, 13))
 async def test_the_next_conductor_goes_back_no_further(cluster: Cluster, changes: int) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     cluster.lives = changes
@@ -142,7 +145,10 @@ async def test_the_next_conductor_goes_back_no_further(cluster: Cluster, changes
 
 
 @pytest.mark.parametrize("lost", ["ams", "fra"])
-@pytest.mark.parametrize("event", ["build fra", "migrate", "drain ams", "c ams", "undrain ams", "drain fra", "c fra"])
+@pytest.mark.parametrize(
+    "event",
+    sample_in_core(["build fra", "migrate", "drain ams", "c ams", "undrain ams", "drain fra", "c fra"], "c ams"),
+)
 async def test_a_machine_that_is_lost_in_a_deploy_catches_up(cluster: Cluster, lost: str, event: str) -> None:
     def lose_machine(happened: str) -> None:
         cluster.hosts[lost].is_off |= happened == event
@@ -185,6 +191,7 @@ async def test_a_stale_rollback_changes_nothing(cluster: Cluster) -> None:
     assert cluster.story == ""
 
 
+@pytest.mark.slow
 async def test_a_refused_order_says_that_no_machine_was_changed(cluster: Cluster) -> None:
     cluster.hosts["fra"].is_off = True
     error = (await cluster.order(OrderKind.DEPLOY, "c")).error
@@ -192,6 +199,7 @@ async def test_a_refused_order_says_that_no_machine_was_changed(cluster: Cluster
     assert error.message.endswith("`--without fra`.\nThe order was refused before it changed any machine.")
 
 
+@pytest.mark.slow
 async def test_a_refusal_in_a_second_attempt_denies_no_change(cluster: Cluster) -> None:
     def lose_machine_and_lock(happened: str) -> None:
         if happened == "c ams":
@@ -204,6 +212,7 @@ async def test_a_refusal_in_a_second_attempt_denies_no_change(cluster: Cluster) 
     assert "changed" not in error.message
 
 
+@pytest.mark.slow
 async def test_the_cluster_accepts_a_rollback_over_ssh(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     await cluster.deploys().rollback()
@@ -212,6 +221,7 @@ async def test_the_cluster_accepts_a_rollback_over_ssh(cluster: Cluster) -> None
     assert (cluster.story, record.deploys.good, record.watch) == ("", "b", None)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 async def test_the_cluster_accepts_a_rollback_over_ssh_that_left_a_machine_out(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
@@ -221,6 +231,7 @@ async def test_the_cluster_accepts_a_rollback_over_ssh_that_left_a_machine_out(c
     assert (cluster.releases, (await cluster.read()).deploys.good) == (["b", "b"], "b")
 
 
+@pytest.mark.slow
 async def test_work_over_ssh_follows_etcd_and_not_an_outdated_copy(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -253,12 +264,14 @@ async def test_an_application_machine_can_t_choose_the_others_release(cluster: C
     assert (await cluster.read()).deploys.good == "b"
 
 
+@pytest.mark.slow
 async def test_a_restart_drains_one_machine_at_a_time(cluster: Cluster) -> None:
     outcome = await cluster.order(OrderKind.RESTART, process="web")
     assert cluster.story == "drain ams, restart ams, undrain ams, drain fra, restart fra, undrain fra"
     assert outcome.result.restarted == ("ams", "fra")
 
 
+@pytest.mark.slow
 async def test_a_restarted_worker_is_not_taken_for_the_web_server(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -272,6 +285,7 @@ async def test_a_restarted_worker_is_not_taken_for_the_web_server(
     assert cluster.drained == set()
 
 
+@pytest.mark.slow
 async def test_a_restart_of_everything_takes_one_turn_for_each_machine_and_undrains_before_the_workers_check(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -296,7 +310,7 @@ async def test_a_superseded_conductor_changes_no_further_machine(cluster: Cluste
     assert (cluster.releases, cluster.drained) == (["c", "b"], set())
 
 
-@pytest.mark.parametrize("changes", every_other_in_core(range(1, 27)))
+@pytest.mark.parametrize("changes", sample_in_core(range(1, 27), 9, 19))
 async def test_a_deploy_that_was_rolled_back_over_ssh_is_not_continued(cluster: Cluster, changes: int) -> None:
     cluster.lives = changes
     with suppress(Killed):
@@ -309,6 +323,7 @@ async def test_a_deploy_that_was_rolled_back_over_ssh_is_not_continued(cluster: 
     assert (cluster.releases, cluster.story) == (["b", "b"], "")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("built", ["", "ab"], ids=["new machines", "after a removal of [app]"])
 async def test_machines_without_a_record_wait_for_a_deploy_which_migrates(cluster: Cluster, built: str) -> None:
     cluster.hosts = {name: Host(name, cluster, built=set(built)) for name in cluster.hosts}
@@ -319,6 +334,7 @@ async def test_machines_without_a_record_wait_for_a_deploy_which_migrates(cluste
     assert (await cluster.read()).deploys.history == ("b",)
 
 
+@pytest.mark.slow
 async def test_provision_counts_a_new_machine_that_the_cluster_has_served_first(cluster: Cluster) -> None:
     cluster.hosts["fra"] = Host("fra", cluster)
     await cluster.order(OrderKind.CATCH_UP)
@@ -326,6 +342,7 @@ async def test_provision_counts_a_new_machine_that_the_cluster_has_served_first(
     assert served == ["fra"]
 
 
+@pytest.mark.slow
 async def test_one_blank_machine_erases_no_history(cluster: Cluster) -> None:
     cluster.hosts["ams"] = Host("ams", cluster)
     cluster.hosts["fra"].is_off = True
@@ -333,6 +350,7 @@ async def test_one_blank_machine_erases_no_history(cluster: Cluster) -> None:
     assert (await cluster.read()).deploys.history == ("a", "b")
 
 
+@pytest.mark.slow
 async def test_a_catch_up_has_the_deploy_s_settings_until_provision_changes_them(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -351,6 +369,7 @@ async def test_a_catch_up_has_the_deploy_s_settings_until_provision_changes_them
     assert used == [({}, "/deployed"), ({}, "/provisioned")]
 
 
+@pytest.mark.slow
 async def test_provision_waits_for_a_catch_up_that_has_the_lock(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -387,6 +406,7 @@ def app_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deploy_machines, "choose_record", lambda *facts: choose_record(*facts[:-1], nodes=()))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("app_machines")
 @pytest.mark.parametrize(
     "lie",
@@ -401,6 +421,7 @@ async def test_a_failed_deploy_does_not_follow_an_application_machine(cluster: C
     assert cluster.hosts["ams"].current == "b"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 async def test_an_application_machine_adds_nothing_to_the_known_releases(cluster: Cluster) -> None:
     before = (await cluster.read()).deploys
@@ -427,7 +448,7 @@ async def order_rollback_as_owner(cluster: Cluster, *without: str) -> None:
 
 
 @pytest.mark.parametrize("release", ["b", "c"])
-@pytest.mark.parametrize("changes", [1, 3, 5, 8, 12, 16, -1])
+@pytest.mark.parametrize("changes", sample_in_core([1, 3, 5, 8, 12, 16, -1], 8))
 async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, changes: int, release: str
 ) -> None:
@@ -443,6 +464,7 @@ async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(
     assert (cluster.releases, cluster.drained, cluster.history) == (["b", "b"], set(), ["a", "b"])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("kind", [OrderKind.DEPLOY, OrderKind.RESTART])
 @pytest.mark.parametrize("knows_history", [True, False])
 async def test_giving_up_an_order_that_has_not_begun_changes_nothing(
@@ -456,6 +478,7 @@ async def test_giving_up_an_order_that_has_not_begun_changes_nothing(
     assert cluster.story == ""
 
 
+@pytest.mark.slow
 async def test_a_rollback_that_waits_for_a_machine_gives_way_to_one_without_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -476,6 +499,7 @@ async def test_a_machine_that_never_lists_its_build_fails_the_deploy(cluster: Cl
     assert "c could not be built on fra" in error.message
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("answer", ["", "now soon", f"now {'9' * 5000}", "now 1\ndeploys.json {"], ids=range(4))
 async def test_a_garbled_inspection_names_its_machine(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, answer: str
@@ -487,6 +511,7 @@ async def test_a_garbled_inspection_names_its_machine(
     assert (await cluster.order(OrderKind.DEPLOY, "c")).error.message.startswith("fra can't be inspected")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("app_machines")
 @pytest.mark.parametrize("running", ["a", "b"])
 async def test_after_a_failed_deploy_the_cluster_s_release_serves(cluster: Cluster, running: str) -> None:
@@ -506,6 +531,7 @@ async def roll_back_on_ams_alone(cluster: Cluster) -> None:
     cluster.nodes_answer = True
 
 
+@pytest.mark.slow
 async def test_a_catch_up_that_has_not_seen_a_rollback_does_not_undo_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -521,6 +547,7 @@ async def test_a_catch_up_that_has_not_seen_a_rollback_does_not_undo_it(
     assert cluster.releases == ["b", "b"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 async def test_a_machine_s_clock_can_t_make_its_copy_outlast_later_deploys(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
@@ -535,6 +562,7 @@ async def test_a_machine_s_clock_can_t_make_its_copy_outlast_later_deploys(
     assert cluster.releases == ["c", "c"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 async def test_a_catch_up_does_not_undo_a_rollback_from_a_computer_with_an_outdated_key(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
@@ -549,6 +577,7 @@ async def test_a_catch_up_does_not_undo_a_rollback_from_a_computer_with_an_outda
     assert cluster.releases == ["b", "b"]
 
 
+@pytest.mark.slow
 async def test_the_doubt_of_an_older_version_does_not_overrule_etcd(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "c")
     for host in cluster.hosts.values():

@@ -29,6 +29,7 @@ async def test_a_deploy_migrates_once_and_then_goes_machine_by_machine(site: Sit
     assert site.story == ""
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("broken", "error", "story"),
     [
@@ -53,6 +54,7 @@ async def test_a_release_that_fails_with_customers_is_taken_back(site: Site) -> 
     assert site.story.endswith("b ams, undrain ams, drain ams, a ams, undrain ams")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lives", [-1, 8, 9, 10, 11])
 async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
     monkeypatch: pytest.MonkeyPatch, lives: int
@@ -72,6 +74,7 @@ async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
     assert (site.releases, site.drained, site.gaps) == (["a", "a"], set(), 0)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("crashes_at_once", [False, True])
 async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
     monkeypatch: pytest.MonkeyPatch, crashes_at_once: bool
@@ -112,6 +115,7 @@ async def test_a_killed_deploy_continues_and_ends_its_drain(site: Site, lives: i
     assert (site.releases, site.drained, site.gaps) == (["b", "b"], set(), 0)
 
 
+@pytest.mark.slow
 async def test_a_drain_that_the_user_made_after_the_kill_stays(site: Site) -> None:
     site.lives = 9
     with pytest.raises(Killed):
@@ -127,6 +131,7 @@ async def test_a_drain_that_the_user_made_after_the_kill_stays(site: Site) -> No
     assert "ams stays drained" in site.cautions
 
 
+@pytest.mark.slow
 async def test_rollback_goes_back_one_release_each_time_without_a_migration(site: Site) -> None:
     await site.deploy("b")
     assert (await site.deploys().rollback()).release == "a"
@@ -247,6 +252,7 @@ async def test_a_second_deploy_and_an_unprovisioned_machine_are_refused(site: Si
     assert site.story == ""
 
 
+@pytest.mark.slow
 async def test_web_sockets_are_closed_but_an_entry_that_still_sends_stops_it(site: Site) -> None:
     config = site.cluster_dir.config
     hasty = config.model_copy(update={"app": config.app.model_copy(update={"stop_s": 0})})

@@ -91,6 +91,7 @@ async def test_a_refused_rollback_changes_nothing(site: Site) -> None:
     assert (site.story, site.hosts["ams"].record) == ("", before)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("damaged", [b"", b"[1]"])
 async def test_an_upgrade_learns_older_releases_from_the_nodes(site: Site, tmp_path: Path, damaged: bytes) -> None:
     leave_records_as_an_older_version_did(site)
@@ -111,6 +112,7 @@ async def test_no_digest_is_learned_from_an_application_s_machine(site: Site) ->
     assert site.releases == ["b", "b"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("change", ["catch-up", "rollback"])
 async def test_a_machine_that_was_left_out_starts_no_other_archive_of_that_name(site: Site, change: str) -> None:
     site.hosts["web"].is_off = True
@@ -126,12 +128,14 @@ async def test_a_machine_that_was_left_out_starts_no_other_archive_of_that_name(
     assert (site.hosts["web"].received, site.releases) == (b"source", ["c", "c"])
 
 
+@pytest.mark.slow
 async def test_a_deploy_over_ssh_starts_no_other_archive_of_that_name(site: Site) -> None:
     site.hosts["web"].built.add("c")
     site.hosts["web"].archive = b"planted"
     assert (await site.deploy("c")).release.startswith("c-")
 
 
+@pytest.mark.slow
 async def test_a_node_that_was_left_out_catches_up(site: Site) -> None:
     with pytest.raises(MachineLeftOut):
         await site.deploy("c", "ams")
@@ -139,6 +143,7 @@ async def test_a_node_that_was_left_out_catches_up(site: Site) -> None:
     assert site.releases == ["c", "c"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("history", "target"), [(("a",), ""), (("a", "b"), "a")])
 async def test_a_forged_record_does_not_choose_a_node_s_release(
     site: Site, history: tuple[str, ...], target: str
@@ -168,6 +173,7 @@ async def test_a_signature_covers_the_whole_record(site: Site) -> None:
     assert "on web is ignored" in site.cautions
 
 
+@pytest.mark.slow
 async def test_a_deploy_from_another_computer_reaches_the_node_that_was_left_out(site: Site, tmp_path: Path) -> None:
     with pytest.raises(MachineLeftOut):
         await site.deploy("c", "ams")
@@ -176,6 +182,7 @@ async def test_a_deploy_from_another_computer_reaches_the_node_that_was_left_out
     assert site.releases == ["c", "c"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("marks", [{}, {"is_unconfirmed": True, "confirmed": "b"}])
 async def test_only_a_deploy_settles_unsigned_records_that_disagree(site: Site, marks: dict[str, object]) -> None:
     with pytest.raises(MachineLeftOut):
@@ -195,6 +202,7 @@ async def test_only_a_deploy_settles_unsigned_records_that_disagree(site: Site, 
     assert site.releases == ["b", "b"]
 
 
+@pytest.mark.slow
 async def test_the_record_that_an_older_version_saved_from_this_computer_counts(site: Site, tmp_path: Path) -> None:
     with pytest.raises(MachineLeftOut):
         await site.deploy("c", "ams")
@@ -205,12 +213,14 @@ async def test_the_record_that_an_older_version_saved_from_this_computer_counts(
     assert site.releases == ["c", "c"]
 
 
+@pytest.mark.slow
 async def test_a_renewed_key_loses_no_release(site: Site) -> None:
     site.keys = ("renewed",)
     await site.deploys().rollback()
     assert site.releases == ["a", "a"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["b; touch marker", "../../etc", "b\n", ""])
 async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: str) -> None:
     node = replace_node(site)
@@ -226,12 +236,14 @@ async def test_a_node_s_static_files_win(site: Site) -> None:
         assert StaticFiles(machines)._list_sources("web") == ["ams", "web"]
 
 
+@pytest.mark.slow
 async def test_no_finding_stops_the_deploy_to_machines_that_are_all_new(site: Site) -> None:
     site.hosts, site.facts = {name: Host(name, site) for name in site.hosts}, {"is_debug": True}
     await site.deploy("b")
     assert "DEBUG is on" in site.cautions
 
 
+@pytest.mark.slow
 async def test_without_a_valid_signature_no_application_s_machine_chooses_for_another(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

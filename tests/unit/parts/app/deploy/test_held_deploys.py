@@ -42,6 +42,7 @@ async def test_an_incompatible_migration_commits_in_a_hold_and_all_machines_swit
     assert is_at_rest(shop)
 
 
+@pytest.mark.slow
 async def test_the_next_compatible_migration_needs_no_hold(site: Site) -> None:
     site.incompatible_change = CHANGE
     await site.deploy("b")
@@ -67,6 +68,7 @@ async def test_only_a_pause_grants_any_number_of_holds(shop: Site, monkeypatch: 
     assert shop.history == ["a", "b"]
 
 
+@pytest.mark.slow
 async def test_a_pause_ends_when_its_migration_fails(shop: Site) -> None:
     shop.broken = {"migrate"}
     with pytest.raises(errors.MigrationFailed):
@@ -75,6 +77,7 @@ async def test_a_pause_ends_when_its_migration_fails(shop: Site) -> None:
     assert is_at_rest(shop)
 
 
+@pytest.mark.slow
 async def test_a_stopped_migration_ends_its_hold_and_gives_the_cause_without_the_traceback(shop: Site) -> None:
     cause = "it has kept customers waiting for too long, in `CREATE INDEX ON shop_order (note)`"
     shop.broken = {"migrate"}
@@ -93,6 +96,7 @@ async def test_a_stopped_migration_ends_its_hold_and_gives_the_cause_without_the
     assert is_at_rest(shop)
 
 
+@pytest.mark.slow
 async def test_workers_that_an_earlier_deploy_left_paused_run_after_a_stopped_migration(shop: Site) -> None:
     shop.hosts["fra"].workers = "paused"
     shop.broken = {"migrate"}
@@ -111,6 +115,7 @@ async def test_nothing_commits_if_one_entry_can_not_hold(shop: Site) -> None:
     assert is_at_rest(shop)
 
 
+@pytest.mark.slow
 async def test_a_machine_that_is_lost_as_the_hold_begins_does_not_keep_the_other_holding(
     shop: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,6 +132,7 @@ async def test_a_machine_that_is_lost_as_the_hold_begins_does_not_keep_the_other
     assert shop.story == f"{STOPPED_TASKS}, hold ams, open ams"
 
 
+@pytest.mark.slow
 async def test_a_release_that_serves_on_one_machine_stays_because_the_old_one_does_not_fit(shop: Site) -> None:
     shop.broken = {"b@fra"}
     with pytest.raises(errors.ReleaseUnhealthy, match=r"(?s)ImportError.*It was not taken back.*flightmode rollback"):
@@ -137,6 +143,7 @@ async def test_a_release_that_serves_on_one_machine_stays_because_the_old_one_do
     assert (shop.releases, shop.history) == (["a", "a"], ["a"])
 
 
+@pytest.mark.slow
 async def test_a_release_that_serves_nowhere_goes_back_and_the_error_names_the_change(shop: Site) -> None:
     shop.broken = {"b"}
     with pytest.raises(errors.ReleaseUnhealthy, match=f"A committed migration {CHANGE}, so the old release may fail"):
@@ -152,6 +159,7 @@ async def test_a_failover_is_not_blamed_on_the_migration(site: Site) -> None:
         await site.deploy("b")
 
 
+@pytest.mark.slow
 async def test_a_machine_without_a_guard_asks_for_an_upgrade(site: Site) -> None:
     site.broken = {"migrate"}
     site.migration_error = "/opt/flightmode/0.4.0/bin/python3: No module named flightmode.daemon.migration_guard"
@@ -160,6 +168,7 @@ async def test_a_machine_without_a_guard_asks_for_an_upgrade(site: Site) -> None
     assert (caught.value.hint_text, site.releases) == ("flightmode upgrade", ["a", "a"])
 
 
+@pytest.mark.slow
 async def test_the_workers_resume_if_a_machine_can_not_record_the_grant(
     shop: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -205,6 +214,7 @@ def abandon_migrations(shop: Site, monkeypatch: pytest.MonkeyPatch, count: int, 
     return migrations
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("tells_commit", [True, False])
 async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
     shop: Site, monkeypatch: pytest.MonkeyPatch, tells_commit: bool
@@ -225,6 +235,7 @@ async def test_an_interrupted_migration_without_a_hold_is_not_repeated(
     assert (len(migrations), site.releases) == (1, ["a", "a"])
 
 
+@pytest.mark.slow
 async def test_a_migration_is_repeated_only_once_and_its_failure_switches_no_machine(
     shop: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:

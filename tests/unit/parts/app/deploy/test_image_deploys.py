@@ -44,6 +44,7 @@ def images(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ImageCluster:
     return make_image_cluster(monkeypatch, tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_machine_gets_only_the_chunks_that_it_lacks(images: ImageCluster) -> None:
     await images.deploy("a", make_image(b"base", b"one"), b"base", b"one")
     images.chunks["fra"].clear()
@@ -54,6 +55,7 @@ async def test_a_machine_gets_only_the_chunks_that_it_lacks(images: ImageCluster
     assert (await images.cluster.read()).layers["b"] == tuple(layer.key for layer in second.layers)
 
 
+@pytest.mark.slow
 async def test_the_layers_of_a_failed_deploy_do_not_count_as_known(images: ImageCluster) -> None:
     await images.deploy("a", make_image(b"base"), b"base")
     images.cluster.broken.add("b")
@@ -98,6 +100,7 @@ def test_the_printed_line_makes_a_volume_disposable() -> None:
         judge('disposable_volumes = ["logs"]')
 
 
+@pytest.mark.slow
 async def test_the_conductor_stops_at_a_volume_that_the_running_image_lacks(images: ImageCluster) -> None:
     base = make_image(b"base")
     await images.deploy("a", replace(base, volumes=("/data", "/logs")), b"base")
@@ -189,6 +192,7 @@ def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
     assert read_chunks(machine) == {b"top"}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("spare_mb", "build", "status"), [(0, "exit 0", 0), (0, "exit 3", 3), (2**40, "exec sleep 600", 1)]
 )
@@ -207,6 +211,7 @@ def test_a_build_ends_when_the_disk_is_short(
     assert (ran.status, "what app.build writes does not fit" in ran.out) == (status, bool(spare_mb))
 
 
+@pytest.mark.slow
 def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flightmode.parts.app.deploy.steps.check_health", lambda *_, **__: ":")
     machine = Scratch(tmp_path)
@@ -221,6 +226,7 @@ def test_only_an_image_gets_namespaces_and_closed_ports(tmp_path: Path, monkeypa
         assert {file.exists() for file in files} == {release == "image"}
 
 
+@pytest.mark.slow
 def test_only_an_image_with_a_port_of_its_own_may_bind_any_port(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -240,6 +246,7 @@ def test_only_an_image_with_a_port_of_its_own_may_bind_any_port(
         assert drop_in.exists() == (release == "fixed")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("current", "is_switching", "stays"), [("source", False, False), ("source", True, True), ("image", False, True)]
 )

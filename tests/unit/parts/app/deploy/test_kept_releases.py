@@ -18,6 +18,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     return Cluster(monkeypatch, tmp_path)
 
 
+@pytest.mark.slow
 async def test_only_a_chosen_rollback_skips_a_release_and_the_list_tells_each_outcome(cluster: Cluster) -> None:
     for release in "abc":
         await cluster.order(OrderKind.DEPLOY, release)
@@ -39,6 +40,7 @@ async def test_only_a_chosen_rollback_skips_a_release_and_the_list_tells_each_ou
     assert "no such package" not in str(entries)
 
 
+@pytest.mark.slow
 async def test_restarts_do_not_push_out_who_has_deployed_a_kept_release(cluster: Cluster) -> None:
     for release in "ab":
         await cluster.order(OrderKind.DEPLOY, release)
@@ -49,6 +51,7 @@ async def test_restarts_do_not_push_out_who_has_deployed_a_kept_release(cluster:
     assert len(record.outcomes) == KEPT_OUTCOMES
 
 
+@pytest.mark.slow
 async def test_a_failed_release_that_is_kept_is_never_listed_as_a_success(cluster: Cluster) -> None:
     await cluster.order(OrderKind.DEPLOY, "a")
     await cluster.order(OrderKind.DEPLOY, "b", without=("fra",))

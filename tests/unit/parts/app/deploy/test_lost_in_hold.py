@@ -17,6 +17,7 @@ async def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     return deployed
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("lost", "story"),
     [("fra", "migrate, c ams, open ams"), ("ams", "migrate, migrate, c fra, open fra")],
@@ -73,6 +74,7 @@ async def test_a_migration_whose_machine_is_lost_after_its_commit_is_finished_on
     assert (cluster.releases, cluster.drained) == (["c", "c"], set())
 
 
+@pytest.mark.slow
 async def test_a_pause_lasts_until_the_survivor_has_switched(cluster: Cluster) -> None:
     def lose_machine(happened: str) -> None:
         cluster.hosts["fra"].is_off |= happened == "migrate"
@@ -82,6 +84,7 @@ async def test_a_pause_lasts_until_the_survivor_has_switched(cluster: Cluster) -
     assert "pause ams, pause fra, migrate, c ams, open ams" in cluster.story
 
 
+@pytest.mark.slow
 async def test_the_error_of_a_repeated_migration_says_that_the_old_release_may_fail(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -113,6 +113,7 @@ def two(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TwoShells:
     return TwoShells(tmp_path, monkeypatch)
 
 
+@pytest.mark.slow
 async def test_words_stay_words_and_the_streams_stay_apart(two: TwoShells, capfdbinary: Capfd) -> None:
     words = ["$HOME", "%n", "a 'b' \"c\"", "", "*", "x\ny", "\\", "`id`", os.fsdecode(b"\xff")]
     script = 'printf "%s\\0" "$@"; basename "$PWD" >&2; exit 69'
@@ -126,6 +127,7 @@ async def test_words_stay_words_and_the_streams_stay_apart(two: TwoShells, capfd
     assert "`id`" not in asked
 
 
+@pytest.mark.slow
 async def test_a_killed_or_missing_program_has_the_status_that_a_shell_gives(
     two: TwoShells, capfdbinary: Capfd
 ) -> None:
@@ -134,6 +136,7 @@ async def test_a_killed_or_missing_program_has_the_status_that_a_shell_gives(
     assert await two.run("A=1", "true") == 127
 
 
+@pytest.mark.slow
 async def test_the_lease_is_renewed_for_as_long_as_the_command_runs(
     two: TwoShells, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +151,7 @@ async def test_the_lease_is_renewed_for_as_long_as_the_command_runs(
     assert status == 0
 
 
+@pytest.mark.slow
 async def test_a_command_that_systemd_stops_is_no_success(two: TwoShells) -> None:
     with pytest.raises(CommandCutOff):
         await two.run("sh", "-c", "kill $PPID; exit 0")
@@ -160,6 +164,7 @@ async def test_after_a_lost_connection_the_command_is_not_repeated(two: TwoShell
     assert (tmp_path / "runs").read_text() == "ran\n"
 
 
+@pytest.mark.slow
 async def test_a_failure_of_systemd_is_not_the_command_s(two: TwoShells) -> None:
     (two.fra.scratch.home / "refuses").touch()
     with pytest.raises(CommandNotStarted, match="systemd on fra"):

@@ -77,6 +77,7 @@ class Leader:
         return None if order is None else order.request.kind
 
 
+@pytest.mark.slow
 async def test_a_release_that_hurts_gets_one_trial_also_instead_of_a_catch_up() -> None:
     leader = Leader(is_broken=True)
     catch_up = ReleaseOrder(OrderRequest("1", OrderKind.CATCH_UP), "ams", 0.0)
@@ -90,6 +91,7 @@ async def test_a_release_that_hurts_gets_one_trial_also_instead_of_a_catch_up() 
     assert await leader.run_round() is None
 
 
+@pytest.mark.slow
 async def test_no_trial_for_a_good_release_or_against_the_setting_or_while_a_dependency_is_down() -> None:
     assert await Leader(is_broken=False).run_round() is None
     assert await Leader(is_broken=True, rollback="never").run_round() is None
@@ -99,6 +101,7 @@ async def test_no_trial_for_a_good_release_or_against_the_setting_or_while_a_dep
     assert await leader.run_round() is None
 
 
+@pytest.mark.slow
 async def test_with_in_flight_a_trial_waits_for_a_flight() -> None:
     leader = Leader(is_broken=True, rollback="in-flight")
     assert await leader.run_round() is None
@@ -107,6 +110,7 @@ async def test_with_in_flight_a_trial_waits_for_a_flight() -> None:
     assert await leader.run_round() is OrderKind.TRIAL
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("page", "is_down", "is_told"), [(5, False, True), (None, False, False), (5, True, False)])
 async def test_the_previous_release_is_watched_in_turn(page: int | None, *, is_down: bool, is_told: bool) -> None:
     leader = Leader(is_broken=True)
@@ -125,6 +129,7 @@ async def test_the_previous_release_is_watched_in_turn(page: int | None, *, is_d
     assert (counted.counted_wall_s, bool(counted.harm)) == (leader.site.now_s, is_told)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("drills", "kind"),
     [

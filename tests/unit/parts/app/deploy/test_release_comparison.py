@@ -238,12 +238,14 @@ class FailingSite:
         return [NodeResponse("ams", 200, codec.to_data(answer))], {}
 
 
+@pytest.mark.slow
 async def test_the_judge_finds_harm_only_where_the_customers_are() -> None:
     judge = CustomerJudge(cast(ClusterClient, FailingSite()), lambda _: None)
     assert await judge.find_harm(["web1"], ["web2"]) == ""
     assert "against 0 of 300 in the minute before" in await judge.find_harm(["web2"], ["web1"])
 
 
+@pytest.mark.slow
 async def test_the_judge_does_not_blame_a_release_for_the_database_s_outage() -> None:
     judge = CustomerJudge(cast(ClusterClient, FailingSite(replace(STATUS, customers="stopped"))), lambda _: None)
     assert await judge.find_harm(["web2"], ["web1"]) == ""

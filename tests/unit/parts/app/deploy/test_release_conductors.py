@@ -68,6 +68,7 @@ async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
     assert not any(is_running for _, _, is_running in started.list_starts())
 
 
+@pytest.mark.slow
 async def test_a_holder_conducts_until_it_loses_etcd_and_stops_before_another_node_continues(nodes: Nodes) -> None:
     nodes.start("ams")
     nodes.start("fra", "trap '' TERM; exec sleep 60")
@@ -85,6 +86,7 @@ async def test_a_holder_conducts_until_it_loses_etcd_and_stops_before_another_no
     assert (order.node, order.starts) == ("ams", 2)
 
 
+@pytest.mark.slow
 async def test_a_conductor_that_keeps_dying_ends_its_order_with_an_error(nodes: Nodes) -> None:
     nodes.start("ams", "exit 1")
     await nodes.order("1")

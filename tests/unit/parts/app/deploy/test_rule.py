@@ -140,6 +140,7 @@ def killed(broken: str = "", *, in_rollback: bool = False, is_incompatible: bool
         yield world
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("broken", ["", "b@ams b@fra b@ber", "b@fra", "b@ber", "a@fra"])
 def test_typed_again_it_ends_with_one_release_and_one_migration(broken: str) -> None:
     fails = "b@" in broken

@@ -80,6 +80,7 @@ def starts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Starts:
     return made
 
 
+@pytest.mark.slow
 async def test_the_first_run_of_each_script_ends_before_another_begins(starts: Starts) -> None:
     starts.direct |= DEBUG
     for release in "ab":
@@ -88,6 +89,7 @@ async def test_the_first_run_of_each_script_ends_before_another_begins(starts: S
         assert starts.events == [*checks, f"first {release} ams", f"start {release} fra"]
 
 
+@pytest.mark.slow
 async def test_a_fault_behind_the_entrypoint_stops_a_deploy_before_app_migrate(starts: Starts) -> None:
     await starts.deploy("a")
     starts.prepared["b"] = DEBUG
@@ -98,6 +100,7 @@ async def test_a_fault_behind_the_entrypoint_stops_a_deploy_before_app_migrate(s
     assert starts.cluster.cluster.story == "build ams, build fra"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("old", "is_excused"), [(DEBUG, True), ({}, False), (None, False)])
 async def test_only_a_fault_behind_the_old_entrypoint_excuses_a_new_one(
     starts: Starts, old: dict[str, bool] | None, is_excused: bool
@@ -108,6 +111,7 @@ async def test_only_a_fault_behind_the_old_entrypoint_excuses_a_new_one(
     assert ((await starts.deploy("b")).error is None) == is_excused
 
 
+@pytest.mark.slow
 async def test_an_old_entrypoint_that_is_killed_does_not_excuse_a_new_one(
     starts: Starts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -123,12 +127,14 @@ async def test_the_entrypoint_of_a_refused_image_does_not_run(starts: Starts) ->
     assert ("It was not migrated" in error.message, starts.events) == (True, [])
 
 
+@pytest.mark.slow
 async def test_an_entrypoint_that_the_probe_has_followed_is_not_run(starts: Starts) -> None:
     starts.direct = {}
     await starts.deploy("a")
     assert starts.events == ["first a ams", "start a fra"]
 
 
+@pytest.mark.slow
 async def test_an_entrypoint_that_fails_stops_nothing_but_one_that_is_killed_does(
     starts: Starts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -163,6 +169,7 @@ async def test_a_server_that_answers_with_an_error_was_not_migrating(starts: Sta
     assert "start_s" not in error.message
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("is_healthy", [True, False])
 def test_workers_and_jobs_wait_for_the_first_start_of_the_web_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_healthy: bool

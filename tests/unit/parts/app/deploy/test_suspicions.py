@@ -91,6 +91,7 @@ def test_only_a_listing_or_rq_shows_that_old_workers_discard_nothing(
     assert find_task_risk(answers, ReleaseFacts(task_signatures=running), workers) == rollback_risk
 
 
+@pytest.mark.slow
 async def test_each_deploy_stores_its_own_rollback_risk(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(conducted_cluster, "WITH_ENTRY", f'{WITH_ENTRY}workers = {{ mail = "celery worker" }}')
     cluster = conducted_cluster.Cluster(monkeypatch, tmp_path)

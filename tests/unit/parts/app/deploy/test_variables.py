@@ -132,6 +132,7 @@ def shop(toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Mon
     return Shop(toml, capsys, monkeypatch)
 
 
+@pytest.mark.slow
 def test_variables_and_a_secret_take_one_restart_and_leave_provision_nothing(shop: Shop) -> None:
     words = ("set", "MODE=a=b", "EMPTY=", "DB_PASSWORD={database.password}", "--secret", "SIGNER", "--json")
     ran = shop.types(*words, stdin=b'hunter2 "${X}"\nline\n')
@@ -150,6 +151,7 @@ def test_variables_and_a_secret_take_one_restart_and_leave_provision_nothing(sho
     assert (shop.types("set", "MODE=a=b").out, shop.site.story) == ("MODE: set on ams and fra already\n", "")
 
 
+@pytest.mark.slow
 def test_unset_removes_from_both_files_and_names_a_typo(shop: Shop) -> None:
     ran = shop.types("unset", "MODE", "SIGNER", "MOED")
     assert (ran.status, shop.site.story, shop.list_work_for_provision()) == (0, TURNS, [])
@@ -157,6 +159,7 @@ def test_unset_removes_from_both_files_and_names_a_typo(shop: Shop) -> None:
     assert ("MODE" in shop.toml.read_text(), shop.secrets.read_text()) == (False, "# Signs the cookies\n")
 
 
+@pytest.mark.slow
 def test_a_variable_becomes_a_secret_and_back_only_on_purpose(shop: Shop) -> None:
     assert shop.types("set", "--secret", "MODE", "--secret", "OTHER", stdin=b"old\r\ntwo\r\n").status == 0
     assert ("MODE" in shop.toml.read_text(), shop.secrets.read_text()) == (False, f"{SECRETS}MODE=old\nOTHER=two\n")
@@ -165,6 +168,7 @@ def test_a_variable_becomes_a_secret_and_back_only_on_purpose(shop: Shop) -> Non
     assert (shop.site.story, "MODE" in shop.secrets.read_text(), shop.list_work_for_provision()) == ("", False, [])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("words", "stdin", "refusal"),
     [
@@ -221,6 +225,7 @@ def test_a_secret_that_is_replaced_during_the_login_does_not_get_its_old_value_b
     assert (shop.site.story, shop.list_work_for_provision()) == ("", [])
 
 
+@pytest.mark.slow
 def test_an_environment_that_a_broken_connection_has_cut_is_not_installed(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -232,12 +237,14 @@ def test_an_environment_that_a_broken_connection_has_cut_is_not_installed(
     assert ams.environment.read_bytes() == installed
 
 
+@pytest.mark.slow
 def test_the_user_s_drain_of_the_other_machine_stops_the_change_before_it_begins(shop: Shop) -> None:
     asyncio.run(shop.site.post_to("wit", DRAIN_PATH, {"machine": "fra"}))
     assert "you have drained fra" in shop.types("set", "MODE=new").err
     assert (shop.site.story, shop.toml.read_text(), shop.list_work_for_provision()) == ("", SETTINGS, [])
 
 
+@pytest.mark.slow
 def test_a_worker_that_crashes_with_any_values_does_not_stop_the_way_back(shop: Shop) -> None:
     settings = f'{SETTINGS}[app.workers]\nmail = "send"\n'
     shop.toml.write_text(settings)
@@ -258,12 +265,14 @@ def test_a_failure_on_the_second_machine_takes_both_machines_and_both_files_back
     assert (shop.is_untouched, shop.site.gaps) == (True, 0)
 
 
+@pytest.mark.slow
 def test_a_machine_that_fails_with_the_old_values_too_goes_first_and_the_other_serves_on(shop: Shop) -> None:
     shop.site.broken = {"fra"}
     assert "Going back has failed too" in shop.types("set", "MODE=new").err
     assert (shop.site.story, shop.toml.read_text()) == ("drain fra, restart fra, restart fra", SETTINGS)
 
 
+@pytest.mark.slow
 def test_a_failed_way_back_names_the_machine_that_keeps_the_new_values(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -277,6 +286,7 @@ def test_a_failed_way_back_names_the_machine_that_keeps_the_new_values(
     assert "ams still has the new values" in shop.types("set", "MODE=new").err
 
 
+@pytest.mark.slow
 def test_a_finding_and_a_flight_stop_the_change_before_any_file_is_written(shop: Shop) -> None:
     finding = AsyncMock(ReleaseFinding, format_as_item=lambda: "- DEBUG is on")
     shop.check.return_value = [finding]
@@ -296,6 +306,7 @@ def test_a_refused_drain_leaves_the_files(shop: Shop) -> None:
     assert (shop.site.story, shop.toml.read_text()) == ("", SETTINGS)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lives", range(1, 15, 2))
 def test_a_killed_command_is_finished_by_its_repetition(shop: Shop, lives: int) -> None:
     shop.site.lives = lives
@@ -306,6 +317,7 @@ def test_a_killed_command_is_finished_by_its_repetition(shop: Shop, lives: int) 
     assert 'MODE="new"' in shop.machines["fra"].environment.read_text()
 
 
+@pytest.mark.slow
 def test_other_edits_stay_pending_or_are_refused(shop: Shop) -> None:
     shop.toml.write_text(SETTINGS.replace('"serve"', '"serve --fast"') + '[app.workers]\nmail = "send"\n')
     assert shop.types("set", "MODE=new").status == 0
@@ -325,6 +337,7 @@ def test_a_new_scheme_does_not_bring_a_pending_database() -> None:
     assert rollout.list_other_differences(before, before, after, ["DATABASE_URL"]) == []
 
 
+@pytest.mark.slow
 def test_the_application_s_machines_must_answer_but_not_the_witness(shop: Shop) -> None:
     shop.machines["fra"].is_off = True
     ran = shop.types("set", "MODE=new")
@@ -336,6 +349,7 @@ def test_the_application_s_machines_must_answer_but_not_the_witness(shop: Shop) 
     assert shop.list_work_for_provision() == ["wit/flightmode.toml"]
 
 
+@pytest.mark.slow
 def test_a_lost_secrets_file_is_not_replaced_but_a_first_one_is_made(shop: Shop) -> None:
     shop.secrets.unlink()
     assert "restore the file" in shop.types("set", "--secret", "KEY", stdin=b"one").err
@@ -348,6 +362,7 @@ def test_a_lost_secrets_file_is_not_replaced_but_a_first_one_is_made(shop: Shop)
     assert (shop.secrets.read_text(), shop.list_work_for_provision()) == ("KEY=one\n", [])
 
 
+@pytest.mark.slow
 def test_before_the_first_deploy_nothing_restarts_and_before_provision_only_the_files_change(shop: Shop) -> None:
     for machine in shop.machines.values():
         machine.current = ""
@@ -359,6 +374,7 @@ def test_before_the_first_deploy_nothing_restarts_and_before_provision_only_the_
     assert "newer" in shop.toml.read_text()
 
 
+@pytest.mark.slow
 def test_a_link_and_the_line_ends_of_windows_stay(shop: Shop) -> None:
     target = shop.toml.with_name("linked.env")
     write_private(target, SECRETS.replace("\n", "\r\n"))

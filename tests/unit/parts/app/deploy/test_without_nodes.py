@@ -12,6 +12,7 @@ SILENCES = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("cause", SILENCES)
 async def test_a_deploy_changes_nothing_and_a_rollback_goes_on(site: Site, cause: str) -> None:
     await site.deploy("b")
@@ -28,6 +29,7 @@ async def test_a_deploy_changes_nothing_and_a_rollback_goes_on(site: Site, cause
     assert "still be drained" not in site.cautions
 
 
+@pytest.mark.slow
 async def test_a_rollback_goes_on_if_etcd_has_only_just_failed(site: Site) -> None:
     await site.deploy("b")
     site.etcd_answers = False
@@ -36,6 +38,7 @@ async def test_a_rollback_goes_on_if_etcd_has_only_just_failed(site: Site) -> No
     assert "`flightmode undrain ams`" in site.cautions, "etcd may have recorded the drain"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("event", "left"), [("drain ams", {"ams"}), ("a ams", {"ams"}), ("undrain ams", set())])
 async def test_the_next_deploy_ends_a_drain_that_a_rollback_could_not_end(
     site: Site, event: str, left: set[str]

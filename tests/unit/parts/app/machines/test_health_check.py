@@ -84,6 +84,7 @@ def test_a_worker_that_keeps_exiting_fails_it(check: AppHealthCheck, monkeypatch
     assert wait_until_healthy(replace(check, steady_s=NEVER_S)) == ("mail keeps exiting", "mail")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("exits_s", "switch_ends_s", "watch_ends_s"),
     [([], 1, 5), ([2], 1, 8), ([4], 1, 9), ([0.5], 5.5, 7.5), ([4, 8], 1, None)],
@@ -243,6 +244,7 @@ class Assets(BaseHTTPRequestHandler):
         self.wfile.write(body.encode())
 
 
+@pytest.mark.slow
 def test_the_pages_own_stylesheets_and_scripts_must_be_served(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -90,6 +90,7 @@ def test_podman_inherits_no_variable_of_the_image(tmp_path: Path, monkeypatch: p
         run_image.pass_variables({"PATH": value}, {"PATH": value}, podman_variables)
 
 
+@pytest.mark.slow
 def test_a_deploy_can_give_a_migrating_entrypoint_more_time(tmp_path: Path) -> None:
     image = {"entrypoint": write_entrypoint(tmp_path, 'sleep 0.5; exec "$@"')}
     variables = {**VARIABLES, run_image.ENTRYPOINT_S_VARIABLE: "60"}
@@ -103,6 +104,7 @@ def test_the_mode_python_never_runs_the_entrypoint() -> None:
         assert start == run_image.plan_start("python", ["probe"], {}, VARIABLES, "/bin/sh")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("last_lines", ['"$@"; echo done', '"$@"\necho done', 'env "$@"\necho done'])
 def test_a_failure_counts_if_only_the_entrypoint_finds_the_program(tmp_path: Path, last_lines: str) -> None:
     (tmp_path / "migrate-shop").symlink_to("/bin/false")
@@ -111,6 +113,7 @@ def test_a_failure_counts_if_only_the_entrypoint_finds_the_program(tmp_path: Pat
         assert run(entrypoint, "migrate", "migrate-shop").returncode == 1
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("text", ['exec echo shop "$@"', 'true\necho shop "$@"\n'])
 def test_a_script_may_pass_a_subcommand_to_its_program(tmp_path: Path, text: str) -> None:
     result = run(write_entrypoint(tmp_path, text), "migrate", "upgrade-schema")
@@ -124,6 +127,7 @@ def test_a_start_deletes_only_the_layers_that_nobody_uses(tmp_path: Path) -> Non
     assert [*tmp_path.iterdir()] == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
 def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str) -> None:
     entrypoint = write_entrypoint(tmp_path, text)
@@ -136,6 +140,7 @@ def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str)
         assert (result.returncode, "ENTRYPOINT has not started" in result.stderr) == (127, True)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("last_lines", ['exec "$@"', "exec $@", 'eval "$*"', '"$@"\ntrue', '"$@" | cat'])
 def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Path, last_lines: str) -> None:
     entrypoint = write_entrypoint(tmp_path, f"export BY=start\n{last_lines}")
@@ -144,6 +149,7 @@ def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Pa
         assert (result.returncode, result.stdout) == (status, "{start}  here\n")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("text", "command"),
     [
@@ -156,6 +162,7 @@ def test_an_entrypoint_gets_its_own_verbs(tmp_path: Path, text: str, command: st
     assert (result.returncode, result.stdout) == (0, f"{command}\n")
 
 
+@pytest.mark.slow
 def test_an_entrypoint_that_never_reads_its_arguments_is_skipped(tmp_path: Path) -> None:
     script = write_entrypoint(tmp_path, "echo serving")
     for entrypoint in (script, [*script, "web"], ["sh", "-c", "echo serving"], ["bash", "-ec", "echo serving"]):
@@ -240,6 +247,7 @@ def test_a_swallowed_worker_stays_unhealthy_after_the_complaint(tmp_path: Path) 
     assert worker.returncode == 127
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cmd", ["", "--workers 2", "shop.wsgi"])
 def test_an_entrypoint_that_is_the_server_is_no_success(tmp_path: Path, cmd: str) -> None:
     for entrypoint in (["echo", "serving"], write_entrypoint(tmp_path, 'exec echo serving "$@"')):
@@ -247,6 +255,7 @@ def test_an_entrypoint_that_is_the_server_is_no_success(tmp_path: Path, cmd: str
         assert "ENTRYPOINT has not started 'printf'" in run(entrypoint, "command", "printf working", cmd=cmd).stderr
 
 
+@pytest.mark.slow
 def test_a_command_may_name_the_entrypoint_itself() -> None:
     assert run(["echo", "shop"], "migrate", "echo shop upgrade-schema").stdout == "shop upgrade-schema\n"
 
@@ -256,10 +265,12 @@ def test_without_a_shell_the_server_gets_no_command() -> None:
     assert run_image.plan_start("migrate", ["sleep 1"], image, VARIABLES, "").words == ["sleep", "1"]
 
 
+@pytest.mark.slow
 def test_a_subcommand_replaces_that_of_the_image() -> None:
     assert run(["echo", "shop"], "migrate", "upgrade-schema", cmd="serve-http").stdout == "shop upgrade-schema\n"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "last_lines",
     [
@@ -275,16 +286,19 @@ def test_a_script_that_runs_its_arguments_needs_no_cmd(tmp_path: Path, last_line
     assert run(entrypoint, "command", "printenv BY", cmd="").stdout == "start\n"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("cmd", ["", "sleep 1", "server-of-the-environment shop.wsgi"])
 def test_a_program_that_runs_its_arguments_gets_the_command(cmd: str) -> None:
     assert run(["env", "BY=runner"], "migrate", "printenv BY", cmd=cmd).stdout == "runner\n"
 
 
+@pytest.mark.slow
 def test_a_shell_as_the_entrypoint_gets_all_words_and_hides_no_failure() -> None:
     assert run(["sh", "-c"], "words", "echo", "a  b").stdout == "a  b\n"
     assert run(["sh", "-c"], "migrate", "false; true").returncode == 1
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("command", ["false; true", "false | cat"])
 def test_a_failure_inside_a_migration_or_a_build_is_not_hidden(command: str) -> None:
     assert [run([], mode, command).returncode for mode in ("migrate", "build", "command")] == [1, 1, 0]
@@ -296,6 +310,7 @@ def test_a_migration_is_strict_without_bash_too() -> None:
     assert [subprocess.run(start.words, check=False).returncode for start in starts] == [1, 0]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("init", ["tini", "dumb-init", ""])
 def test_the_stall_guard_finds_the_worker_behind_an_entrypoint(tmp_path: Path, init: str) -> None:
     entrypoint = write_entrypoint(tmp_path, '"$@"\ntrue')

@@ -86,6 +86,7 @@ def test_the_guard_gets_its_settings_and_the_command_as_it_was_written(machine: 
     assert not earlier_file.exists()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("event", "toml", "markers"),
     [

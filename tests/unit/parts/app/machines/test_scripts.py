@@ -18,6 +18,7 @@ from tests.unit.parts.app.deploy.two_machines import WITH_ENTRY
 from tests.unit.parts.app.machines.scratch import Scratch
 
 
+@pytest.mark.slow
 def test_the_lock_ends_with_its_connection_or_its_lease(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (tmp_path / "sshd").symlink_to("/bin/sh")
@@ -51,6 +52,7 @@ def test_the_lock_ends_with_its_connection_or_its_lease(tmp_path: Path) -> None:
     assert machine.sh(lock_scripts.acquire_lock(PRODUCTION, "third", "jo")).status == 0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("holder", "taker", "status"),
     [
@@ -147,6 +149,7 @@ def test_a_failure_inside_the_migration_is_not_hidden(tmp_path: Path, command: s
     assert machine.sh("set -e\n" + run_migration(config, "a", "a.1")).status == 1
 
 
+@pytest.mark.slow
 def test_a_worker_that_the_toml_does_not_name_gets_the_release_too(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     units = ["flightmode-app.service", "flightmode-worker-x.service"]

@@ -58,6 +58,7 @@ async def test_a_sure_finding_stops_each_first_deploy_before_the_migration(monke
     assert (site.releases, site.cautions.count("DEBUG is on")) == (["a", "a"], 1)
 
 
+@pytest.mark.slow
 async def test_a_missing_stylesheet_stops_a_first_deploy(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(monkeypatch)
     site.unserved = {release: ["/static/site.css answers 404"] for release in "ab"}
@@ -92,6 +93,7 @@ async def test_a_build_that_lacks_one_variable_names_all_of_them(site: Site) -> 
         await site.deploy("b")
 
 
+@pytest.mark.slow
 async def test_a_known_finding_only_warns_and_a_rollback_or_a_new_machine_is_not_asked(site: Site) -> None:
     site.facts = {"is_debug": True}
     assert (await site.deploy("b")).warnings == ("DEBUG is on, so an error shows your code to visitors.",)

@@ -23,6 +23,7 @@ def pack_with(shop: Path, command: str, output: str = "dist") -> PackedRelease:
     return pack_release(shop, "HEAD", Application(frontend=Frontend(command=command, output=output)))
 
 
+@pytest.mark.slow
 def test_the_output_of_a_clean_copy_joins_the_release_and_its_name(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DNS_TOKEN", "secret")
     (shop.parent / "web/page").write_text("edited")

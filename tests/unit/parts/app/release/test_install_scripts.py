@@ -127,6 +127,7 @@ def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path)
     assert calls[2].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
 def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
     tool = sample.partition("-")[0]
@@ -181,6 +182,7 @@ def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> Non
     assert f".pyc matches {new}/same.py" in process.stderr
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("hook", ["bin/pre_compile", "bin/post_compile"])
 def test_a_script_for_heroku_is_named_until_a_command_names_it(tmp_path: Path, hook: str) -> None:
     commit(tmp_path, {"requirements.txt": "", hook: "false"})
@@ -189,6 +191,7 @@ def test_a_script_for_heroku_is_named_until_a_command_names_it(tmp_path: Path, h
     subprocess.run(wrap_command(f"# {hook}"), check=True)
 
 
+@pytest.mark.slow
 def test_a_module_that_the_build_replaces_has_no_stale_bytecode(tmp_path: Path) -> None:
     """All files of a commit have the same time, and Python compares only that and the size."""
     config = parse_config(f'{WITHOUT_ENTRY}build = "mv live.py mode.py"')
@@ -205,6 +208,7 @@ touch {PRODUCTION.last_python_file}
     assert {path.name.partition(".")[0] for path in (tmp_path / "new").rglob("*.pyc")} == {"a", "mode"}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("is_distrusted", [False, True])
 def test_no_build_uses_the_bytecode_or_the_cache_of_distrusted_ones(tmp_path: Path, is_distrusted: bool) -> None:
     config = parse_config(WITHOUT_ENTRY)

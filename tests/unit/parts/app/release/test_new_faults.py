@@ -48,6 +48,7 @@ async def test_a_new_finding_stops_a_deploy_before_its_migration(
     assert site.releases == ["b", "b"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("running", "new"),
     [
@@ -63,6 +64,7 @@ async def test_a_finding_that_is_known_or_not_definite_only_warns(site: Site, ru
     assert (len((await site.deploy("b")).warnings), site.releases) == (1, ["b", "b"])
 
 
+@pytest.mark.slow
 async def test_an_unused_file_field_is_accepted_once_and_hides_no_new_one(site: Site) -> None:
     def fields(*users: str) -> Facts:
         return {
@@ -77,6 +79,7 @@ async def test_an_unused_file_field_is_accepted_once_and_hides_no_new_one(site: 
         await site.deploy("d")
 
 
+@pytest.mark.slow
 async def test_uploads_on_a_disk_stop_no_rollback(site: Site) -> None:
     site.facts_of = {"a": uploads(is_used=True, is_writable=True), "b": {}}
     await site.deploy("b")
@@ -104,6 +107,7 @@ async def test_a_file_that_the_running_release_lacks_too_only_warns(site: Site) 
     assert (len((await site.deploy("b")).warnings), site.releases) == (1, ["b", "b"])
 
 
+@pytest.mark.slow
 async def test_a_deploy_that_is_killed_after_a_switch_does_not_forget_the_missing_file(site: Site) -> None:
     site.unserved = {"b": [NO_STYLESHEET]}
     with pytest.raises(ReleaseMisconfigured):

@@ -97,6 +97,7 @@ async def build(home: Path, ams: BuildingHost, fra: BuildingHost, python: str = 
     return max((problem.text for problem in problems.values()), default="")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("python", "minor"), [("", 12), (">=3.9", 12), ("<3.12", 11), (">=3.13", 14)])
 async def test_all_machines_get_the_newest_python_with_wheels(tmp_path: Path, python: str, minor: int) -> None:
     ams = BuildingHost()
@@ -216,6 +217,7 @@ def test_a_lock_pins_its_packages(tool: str) -> None:
     assert "hats==1.0" in survey.pins
 
 
+@pytest.mark.slow
 def test_uv_tells_for_which_python_a_package_has_a_wheel(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     write_wheel(tmp_path, "fast", {}, "1").rename(tmp_path / "fast-1-cp312-none-any.whl")
     (tmp_path / "fast-1").mkdir()
@@ -227,6 +229,7 @@ def test_uv_tells_for_which_python_a_package_has_a_wheel(tmp_path: Path, capsys:
     assert [python["packages"][0]["has_wheel"] for python in resolved] == [True, False]
 
 
+@pytest.mark.slow
 def test_uv_surveys_the_rest_if_a_source_does_not_build(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     write_wheel(tmp_path, "fast", {}, "1")
     (tmp_path / "old-1").mkdir()

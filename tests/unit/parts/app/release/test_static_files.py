@@ -113,6 +113,7 @@ async def test_no_machine_serves_a_file_of_an_application_s_machine(tmp_path: Pa
     assert bed.read_served("web") == {"same": "ams" if other == "ams" else "web", "extra.js": "web", "b": "b"}
 
 
+@pytest.mark.slow
 async def test_a_missing_folder_fails_a_deploy_and_no_rollback(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     async def collect(_: StaticFiles, name: str, release: str) -> StaticInventory:
         return StaticInventory(found={release: CollectedFolders({}, missing=("/s/",))})

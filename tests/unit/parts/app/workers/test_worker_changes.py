@@ -111,6 +111,7 @@ def test_the_probe_tells_called_tasks_from_retired_ones(tmp_path: Path) -> None:
     assert len(set(parse_facts("ams", output).task_signatures).difference(facts.task_signatures)) == 1
 
 
+@pytest.mark.slow
 async def test_a_task_can_be_removed_only_after_its_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(monkeypatch, f'{WITH_ENTRY}workers = {{ mail = "celery worker" }}')
     site.facts_of = {
@@ -130,6 +131,7 @@ async def test_a_task_can_be_removed_only_after_its_calls(monkeypatch: pytest.Mo
     assert (site.releases, "still calls fax" in site.cautions) == (["c", "c"], True)
 
 
+@pytest.mark.slow
 async def test_no_worker_stays_paused_after_a_deploy_a_failure_or_a_catch_up(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(monkeypatch, f'{WITH_ENTRY}workers = {{ mail = "celery worker" }}')
     ams, fra = site.hosts.values()

@@ -43,6 +43,7 @@ async def test_a_trial_on_real_knot_reports_the_ttl_and_leaves_nothing(world: Wo
         assert knot.lookup(NAME, "TXT") == ((), None)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("fault", ["", "keeps both", pytest.param("drops both", marks=pytest.mark.slow)])
 async def test_one_node_adds_two_addresses_and_removes_one_although_a_wildcard_answers(
     fault: str, world: World, tmp_path: Path

@@ -88,6 +88,7 @@ async def test_a_node_leaves_only_after_its_customers(toml: Path, entries: Entri
     assert [*toml.parent.glob("leaving/*")] == []
 
 
+@pytest.mark.slow
 async def test_a_move_drops_an_application_machine_only_when_a_new_one_serves(toml: Path, entries: Entries) -> None:
     nodes, world = read_config_text(toml) + ENTRY, entries.world
     replace_file_text(toml, f'{nodes}[provision.apps.old]\nhost = "10.0.0.8"\n')

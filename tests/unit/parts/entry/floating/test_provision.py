@@ -19,6 +19,7 @@ ENTRY = '\n[entry]\ndomains = ["shop.example"]\n[entry.floating]\n'
 ADDRESS = 'address = "203.0.113.9"\n'
 
 
+@pytest.mark.slow
 def test_only_the_hosts_that_call_the_hook_get_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home = tmp_path / "cluster"
     assert flightmode(capsys, "init", home).status == 0

@@ -34,6 +34,7 @@ def site() -> Iterator[EntrySite]:
         server.shutdown()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("old", "new", "why"),
     [

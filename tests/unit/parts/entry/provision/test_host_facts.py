@@ -161,6 +161,7 @@ def test_success_needs_the_proxy_the_controller_and_haproxy_s_settings() -> None
     assert CONTROLLER in probe_process_releases.render_process_probe(want("web"))
 
 
+@pytest.mark.slow
 def test_the_script_names_the_program_on_a_port() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
@@ -209,6 +210,7 @@ entry caller [::1]:8000 [::1]:8"""
     assert "8000" not in ufw.command
 
 
+@pytest.mark.slow
 def test_the_script_names_the_callers_of_the_application() -> None:
     with socket.create_server(("127.0.0.2", 0)) as server:
         port = server.getsockname()[1]

@@ -131,6 +131,7 @@ def test_a_machine_needs_none_of_the_operator_s_files(
     assert flightmode(capsys, "check", "--config", tmp_path / "flightmode.toml").status == 0
 
 
+@pytest.mark.slow
 def test_a_lost_directory_is_regained_with_the_entry_s_files(site: Path, tmp_path: Path) -> None:
     document, before = tomlkit.parse(site.read_text()), bundle(site, "ams")
     document["tls"], document["secrets"] = {"directory": "tls"}, {"directory": "secrets"}

@@ -42,6 +42,7 @@ async def get(reader: RecordReader, path: str, query: str) -> Reply:
     return await call(app, "GET", path, query=query, certificate="operator")
 
 
+@pytest.mark.slow
 async def test_the_pages_have_each_event_of_the_period_once(tmp_path: Path) -> None:
     events = [HistoryEvent(T0 - at, HistoryEventKind.AUDIT_ENTRY) for at in range(PAGE_ROWS + 10)]
     counts = [TrafficCount(T0, T0, "proxy", "web", "1", 5, failed) for failed in (0, 1)]

@@ -136,6 +136,7 @@ def test_a_clock_that_jumps_ahead_expires_nothing(path: Path) -> None:
     assert len(reader(path).read_samples(0, later_s).samples) == 30
 
 
+@pytest.mark.slow
 def test_a_flood_stays_within_the_limit_and_shortens_only_its_own_history(path: Path) -> None:
     write(path, days(30))
     with closing(RecordWriter(path, most_bytes := 1_000_000)) as writer:

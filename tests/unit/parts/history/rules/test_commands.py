@@ -70,6 +70,7 @@ def types(toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.Mo
     return lambda *words: flightmode(capsys, *words, "--config", toml)
 
 
+@pytest.mark.slow
 def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -> None:
     deed = at(30, HistoryEventKind.AUDIT_ENTRY, text="restart\x1b[2J\nforged", who="ada", key="deed")
     nodes.keep(*power_loss(deed, at(-5000, HistoryEventKind.NODE, "wit", "silent", key="away")))
@@ -88,6 +89,7 @@ def test_the_story_is_told_without_the_old_primary(nodes: Nodes, types: Types) -
     assert "flightmode incident --at '2026-12-21 03:00:00+01:00'" in listed
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("wrapping")
 def test_only_the_default_view_is_cut_to_a_screen(nodes: Nodes, types: Types, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FLIGHTMODE_WRAP", "1")

@@ -105,6 +105,7 @@ def test_good_credentials_pass() -> None:
     check_credentials("porkbun", "auth_key=a\nauth_secret=b")
 
 
+@pytest.mark.slow
 def test_only_the_known_providers_of_the_library_are_refused() -> None:
     refused = set()
     for name in find_providers():
