@@ -13,6 +13,7 @@ import pytest
 from hosts.commands import HostsFailed
 from hosts.image import MARK, made_once
 from tests.hosts.machines import missing
+from tests.wait import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -89,7 +90,7 @@ def test_runs_that_begin_together_make_one_image_and_a_killed_one_leaves_none(
         draft.mkdir()
         made.append(draft)
         # Keep this run busy, so that the other one has to wait for the lock.
-        assert at_the_door.wait(timeout=10)
+        assert at_the_door.wait(timeout=WAIT_S)
 
     at_the_door = threading.Event()
     with ThreadPoolExecutor(2) as runs:
@@ -100,7 +101,7 @@ def test_runs_that_begin_together_make_one_image_and_a_killed_one_leaves_none(
             assert time.monotonic() < until_s
             time.sleep(0.01)
         at_the_door.set()
-        assert {first.result(timeout=10), second.result(timeout=10)} == {tmp_path / "it"}
+        assert {first.result(timeout=WAIT_S), second.result(timeout=WAIT_S)} == {tmp_path / "it"}
     assert len(made) == 1
     assert (tmp_path / "it" / MARK).exists()
     assert not (tmp_path / "it" / "half").exists()
