@@ -110,6 +110,7 @@ async def test_of_two_certificates_with_one_name_only_the_listed_one_is_admitted
     assert b" 403 " in await hears(await node.sends("lost", GET), b"ask the owner for a new one")
 
 
+@pytest.mark.slow
 async def test_a_stop_ends_a_watch_without_an_error_and_still_answers_a_request(
     node: Node, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -190,6 +191,7 @@ async def test_a_server_that_can_accept_no_more_ends_with_the_reason(monkeypatch
         await asyncio.wait_for(server.run(), WAIT_S)
 
 
+@pytest.mark.slow
 async def test_a_proxy_gets_its_records_compressed_and_each_change_at_once(node: Node) -> None:
     url, prefix = f"https://127.0.0.1:{node.port}/v3", keys.cluster_prefix("main")
     connector = aiohttp.TCPConnector(ssl=client_context(node.home / "web", "client"))

@@ -49,6 +49,7 @@ async def test_a_certificate_of_the_cluster_may_change_something(url: str, tls: 
     assert status == 202, body
 
 
+@pytest.mark.slow
 async def test_the_certificate_of_an_application_s_host_may_look_and_change_nothing(url: str, tls: Path) -> None:
     web = client_context(tls / "app", "client")
     assert (await ask("GET", f"{url}/primary", web))[0] == 200
@@ -56,6 +57,7 @@ async def test_the_certificate_of_an_application_s_host_may_look_and_change_noth
     assert (status, b"belongs to web" in body) == (403, True)
 
 
+@pytest.mark.slow
 async def test_a_node_shows_what_a_proxy_has_reported(url: str, tls: Path) -> None:
     """The proxy's first node is down.  Its certificate arrives after its first attempt."""
     urls, home = [f"https://127.0.0.1:{free_port()}"], tls / "later"

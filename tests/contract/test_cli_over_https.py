@@ -77,6 +77,7 @@ def test_status_prefers_who_knows_a_newer_term(shell: Shell, nodes: Nodes) -> No
     assert shell("status", "--json").json["node"] == "wit"
 
 
+@pytest.mark.slow
 def test_status_of_one_node_asks_that_one(shell: Shell) -> None:
     assert shell("status", "--json", "--node", "wit").json["node"] == "wit"
     assert shell("status", "--json", "--node", "nobody").error["code"] == "FM522"
@@ -275,6 +276,7 @@ def test_a_switchover_that_would_lose_a_slot_needs_yes(shell: Shell, nodes: Node
     assert "slot dwh" not in words
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("on_standby", [1, 2])
 def test_a_planned_switchover_needs_every_slot_on_the_standby(nodes: Nodes, on_standby: int) -> None:
     report_slots(nodes, on_standby)

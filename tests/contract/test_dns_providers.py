@@ -119,7 +119,6 @@ def test_this_suite_holds_exactly_the_providers_that_are_listed_as_tested() -> N
     assert {str(each).partition(",")[0] for each in held} == {*TESTED}
 
 
-@pytest.mark.slow_but_first
 @on(*FIXED_TTL)
 @pytest.mark.parametrize("label", ["", pytest.param("shop", marks=pytest.mark.slow)])
 async def test_a_failover_touches_one_address_although_other_names_have_it_too(
@@ -151,7 +150,7 @@ async def test_a_removal_that_the_provider_ignores_is_no_success(service: Any, p
     assert type(failure.value) is DnsError
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @on(*ALL, *QUICK, *FIXED_TTL)
 async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(service: Any, provider: DnsProvider) -> None:
     before, star = zone_of(service), DnsRecordSet(f"*.{ZONE}", "A")
@@ -282,6 +281,7 @@ async def test_a_missing_or_bad_secret_is_a_refusal_of_the_call(kind: str, tmp_p
         await provider.read_records(SHOP, "A")
 
 
+@pytest.mark.slow
 @on("cloudflare")
 async def test_cloudflare_proxies_a_new_address_like_its_siblings(service: Any, provider: DnsProvider) -> None:
     for row in service.rows:
@@ -329,6 +329,7 @@ async def test_a_cname_for_cloudflare_s_proxy_is_not_to_be_deleted(service: Any,
         await provider.read_records(f"front.{ZONE}", "A")
 
 
+@pytest.mark.slow
 @on("linode")
 async def test_linode_gets_the_next_shorter_ttl_that_it_has(service: Any, provider: DnsProvider) -> None:
     next(row for row in service.rows if row.content == "192.0.2.2").ttl_s = None

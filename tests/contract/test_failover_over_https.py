@@ -137,6 +137,7 @@ def test_a_script_sees_a_silent_copy_before_the_node_may_go_on(shell: Shell, nod
     assert nodes.asked[1].preview == nodes.preview
 
 
+@pytest.mark.slow
 def test_a_leader_that_reports_no_lack_gets_no_consent_to_drop_commits(shell: Shell, nodes: Nodes) -> None:
     gone(nodes)
     ran = shell("failover", *ARGS, "--yes", "--to", "ams", "--drop-commits", "--wait", "0")

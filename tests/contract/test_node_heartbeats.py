@@ -71,6 +71,7 @@ def udp_and_tcp(heartbeats: NetworkHeartbeats, name: str) -> bool:
     return of.agent_udp_s is not None and of.agent_tcp_s is not None
 
 
+@pytest.mark.slow
 async def test_agents_hear_each_other_on_both_ways(nodes: tuple[ClusterNode, ...]) -> None:
     ams, fra, wit = nodes
     async with running(ams, nodes) as a, running(fra, nodes) as f, running(wit, nodes) as w:
@@ -80,6 +81,7 @@ async def test_agents_hear_each_other_on_both_ways(nodes: tuple[ClusterNode, ...
         assert a.received_heartbeats().deaf is None
 
 
+@pytest.mark.slow
 async def test_a_fence_is_heard_beside_its_agent(nodes: tuple[ClusterNode, ...], tmp_path: Path) -> None:
     fra, key = nodes[1], tmp_path / "heartbeat"
     key.write_bytes(KEY + b"\n")
@@ -146,6 +148,7 @@ async def test_another_key_is_another_cluster(nodes: tuple[ClusterNode, ...]) ->
         assert heard(w, "ams") == HeartbeatTimes("ams")
 
 
+@pytest.mark.slow
 async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[ClusterNode, ...]) -> None:
     fra = nodes[1]
     async with running(fra, nodes) as heartbeats:

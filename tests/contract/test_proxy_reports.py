@@ -155,6 +155,7 @@ async def test_an_idle_proxy_reports_that_its_probe_fails(
     assert "refused" in report["probed"]["why"]
 
 
+@pytest.mark.slow
 async def test_the_sums_of_only_some_threads_are_not_reported(here: InProcess, url: str, tls: Path) -> None:
     nodes, probed = (
         NodeReportClient(lambda: [url], tls / "app", "client"),

@@ -326,6 +326,7 @@ async def test_a_rollback_that_ended_unseen_is_not_followed_by_a_second_one(bed:
         await task
 
 
+@pytest.mark.slow
 async def test_a_rollback_that_met_a_trial_does_not_go_beyond_it(bed: Bed) -> None:
     await bed.open_other_order(OrderKind.TRIAL)
     with pytest.raises(DeployBusy, match="ordered by jo"):
@@ -426,6 +427,7 @@ async def test_a_chosen_release_survives_an_open_deploy_and_a_silent_runner_but_
     assert bed.by_ssh == ["chosen a"]
 
 
+@pytest.mark.slow
 async def test_a_restart_is_ordered_and_joins_only_a_restart_of_the_same_process(bed: Bed) -> None:
     task = asyncio.create_task(bed.owner.restart("web"))
     await until(bed.read_order, holds=lambda order: order is not None and order.request.process == "web")
@@ -471,6 +473,7 @@ async def test_too_large_an_archive_means_ssh_for_the_owner_and_a_refusal_for_ci
     assert not (bed.home / "ams").exists()
 
 
+@pytest.mark.slow
 async def test_only_the_layers_that_no_kept_release_has_are_uploaded(bed: Bed) -> None:
     await bed.records.update(lambda record: replace(record, layers={"c": (LAYERS[0].key,)}))
     task, order = await bed.begin(bed.ci.deploy_commit(IMAGE))
@@ -480,6 +483,7 @@ async def test_only_the_layers_that_no_kept_release_has_are_uploaded(bed: Bed) -
         assert {upload.read_bytes() for upload in (bed.home / node).iterdir()} == {b"top", IMAGE.archive}
 
 
+@pytest.mark.slow
 async def test_a_slow_upload_renews_its_earlier_chunks(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     assert client.RENEW_S < KEPT_S / 2
     monkeypatch.setattr(client, "RENEW_S", 0)

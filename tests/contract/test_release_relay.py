@@ -305,7 +305,7 @@ async def test_both_ends_refuse_another_server(bed: Bed, certificate: str, monke
             await opened.connect("web")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("machine", "holder"), [("web", "web"), ("ams", "pooler")])
 async def test_the_proxy_asks_for_the_runner_while_a_call_waits(bed: Bed, machine: str, holder: str) -> None:
     wanted = bed.home / "runner.wanted"

@@ -98,6 +98,7 @@ def hints_in(path: Path) -> list[tuple[int, str]]:
     return [(each.lineno, text) for each, text in found if each is not None and text is not None]
 
 
+@pytest.mark.slow
 def test_every_hint_that_stands_in_the_sources_is_a_command() -> None:
     sources = sorted((ROOT / "flightmode").rglob("*.py"))
     told = [(path, line, text) for path in sources for line, text in hints_in(path)]

@@ -83,6 +83,7 @@ def outline(path: Path) -> tuple[list[tuple[str, int, int]], list[int]]:
     return functions, texts
 
 
+@pytest.mark.slow
 def test_no_function_is_longer_than_a_screen() -> None:
     long = [
         f"{path.relative_to(ROOT)}:{line} {name} has {lines} lines"
@@ -148,6 +149,7 @@ def test_no_package_or_module_has_a_name_without_a_meaning() -> None:
     assert named == []
 
 
+@pytest.mark.slow
 def test_no_text_is_cut_off_by_missing_parentheses() -> None:
     """The text's second line would be a statement of its own, which ruff takes for a docstring."""
     stray = []

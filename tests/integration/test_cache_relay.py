@@ -118,6 +118,7 @@ def test_large_values_long_pipelines_and_typed_lines_pass(cache: RelayedCache) -
         assert converse(link) == b":1\r\n*2\r\n$5\r\ntyped\r\n$3\r\na b\r\n"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("queue", ["first", "second"])
 def test_a_waiting_worker_gets_a_task_from_any_of_its_queues(cache: RelayedCache, queue: str) -> None:
     with ThreadPoolExecutor() as threads, cache.connect() as client:
@@ -177,6 +178,7 @@ def test_tasks_wait_for_a_silent_replica_only_until_the_sentinels_vouch_for_the_
         until_blocking(count_waits_of_a_push, "tasks wait again", equals=1)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("pop", ["BRPOP q 0", "BLMOVE q busy RIGHT LEFT 0"])
 def test_a_task_that_no_worker_has_read_is_put_back_in_its_place(cache: RelayedCache, pop: str) -> None:
     primary = cache.connect_directly("ams")

@@ -273,7 +273,7 @@ async def test_a_table_with_any_name_is_found_with_all_its_parts_and_its_command
         assert await (await link.execute(f"SELECT count(*) FROM {table}".encode())).fetchall() == [(0,)]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "obstacle",
     [

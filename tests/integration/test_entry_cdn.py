@@ -210,7 +210,7 @@ async def test_a_public_url_that_was_not_seen_to_work_fails(tmp_path: Path, netw
             assert fails(await front.problems(knows_root=False), "does not trust the certificate")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("has_health_page", [True, False])
 async def test_a_name_that_leads_to_another_server_fails(
     tmp_path: Path, networks: tuple[str, ...], has_health_page: bool
@@ -259,6 +259,7 @@ async def test_without_a_health_page_the_application_must_serve_each_name(
         assert fails(await front.problems(domains=(DIRECT,)), "/ answers HTTP 400")
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("page", "failure"),
     [

@@ -147,7 +147,7 @@ def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
         assert 0.6 * before < cache.dbsize() < 0.8 * before
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("database", "pages", "advice"),
     [

@@ -206,6 +206,7 @@ async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(table: 
     assert table not in nft("list", "tables")
 
 
+@pytest.mark.slow
 async def test_rules_that_somebody_flushed_are_not_claimed_and_come_back(table: str) -> None:
     """A restart of the firewall loads Debian's /etc/nftables.conf, which flushes all rules."""
     async with FenceProcess("--nft-table", table, "--nft-port", "9") as fence:
@@ -359,6 +360,7 @@ async def heard(receiver: socket.socket) -> dict[str, object]:
     return said
 
 
+@pytest.mark.slow
 async def test_heartbeats_say_the_term_and_whether_postgres_lives(receiver: socket.socket, tmp_path: Path) -> None:
     key = tmp_path / "key"
     key.touch(0o600)

@@ -86,6 +86,7 @@ async def test_a_program_on_a_host_is_reached_from_this_machine(make: type[Loopb
         assert await asked_from_here(lab, "fra")
 
 
+@pytest.mark.slow
 @labs
 async def test_power_loss_kills_a_host_with_all_its_descendants_and_no_other(
     make: type[LoopbackLab],
@@ -108,6 +109,7 @@ async def test_power_loss_kills_a_host_with_all_its_descendants_and_no_other(
         assert await asked_from_here(lab, "ams")
 
 
+@pytest.mark.slow
 @labs
 async def test_a_stopped_process_does_not_survive_power_loss(make: type[LoopbackLab]) -> None:
     async with make(["ams"]) as lab:

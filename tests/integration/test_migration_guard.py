@@ -181,7 +181,7 @@ async def test_the_server_tells_what_is_incompatible(shop: Shop, statement: str,
     )
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("statement", ["ALTER TABLE hats DROP name", "BEGIN; ALTER TABLE hats DROP name; COMMIT"])
 async def test_a_statement_that_commits_by_itself_is_held_before_it_runs(shop: Shop, statement: str) -> None:
     migration = shop.migrate(statement, driver="psql")
@@ -293,6 +293,7 @@ async def pause_migration(shop: Shop, before: Sequence[str], after: Sequence[str
     return migration
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -333,6 +334,7 @@ async def test_the_server_takes_the_lock_from_a_silent_guard(shop: Shop, monkeyp
     assert (await shop.migrate(RAISE_PRICES, driver="psql"), shop.list_kinds()) == (0, "news")
 
 
+@pytest.mark.slow
 async def test_a_guard_that_loses_its_connection_before_the_first_statement_goes_on(shop: Shop) -> None:
     migration = await pause_migration(shop, [], [RAISE_PRICES])
     tokens = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock'"
@@ -343,6 +345,7 @@ async def test_a_guard_that_loses_its_connection_before_the_first_statement_goes
     assert (await migration, await shop.ask("SELECT min(price) FROM hats")) == (0, 500)
 
 
+@pytest.mark.slow
 async def test_a_migration_may_read_from_a_standby(tmp_path: Path) -> None:
     with room("fm-guard-") as base, ExitStack() as stack:
         primary = Server(base, "ams")
@@ -363,6 +366,7 @@ async def test_a_migration_may_read_from_a_standby(tmp_path: Path) -> None:
             assert await shop.migrate(only_on_a_standby, driver="psql", PGOPTIONS="-c flightmode.target=standby") == 0
 
 
+@pytest.mark.slow
 async def test_a_guard_that_may_not_take_its_locks_says_why(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -376,6 +380,7 @@ async def test_a_guard_that_may_not_take_its_locks_says_why(
     assert "permission denied for function pg_terminate_backend" in capfd.readouterr().out
 
 
+@pytest.mark.slow
 async def test_the_run_lock_is_never_held_without_a_timeout(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fence, "TAKE_RUN_LOCK", "SELECT WHERE false")
     connection = await shop.connect()
@@ -383,6 +388,7 @@ async def test_the_run_lock_is_never_held_without_a_timeout(shop: Shop, monkeypa
     assert await (await connection.execute("SHOW idle_session_timeout")).fetchone() == (f"{fence.SILENCE_S}s",)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("last", "kinds"), [("COMMIT", "hold incompatible"), ("SELECT slow()", "hold release")])
 async def test_a_commit_without_a_response_counts_as_committed(shop: Shop, last: str, kinds: str) -> None:
     await shop.ask(
@@ -398,6 +404,7 @@ async def test_a_commit_without_a_response_counts_as_committed(shop: Shop, last:
     assert shop.list_kinds() == kinds
 
 
+@pytest.mark.slow
 async def test_in_a_pause_no_budget_applies(shop: Shop) -> None:
     change = ("BEGIN", "ALTER TABLE hats DROP name", "SELECT pg_sleep(0.3)", "COMMIT")
     migration = shop.migrate(*change, driver="psql", budget_s=0.01, is_paused=True)
@@ -405,6 +412,7 @@ async def test_in_a_pause_no_budget_applies(shop: Shop) -> None:
     assert (await migration, shop.list_kinds()) == (0, "hold incompatible")
 
 
+@pytest.mark.slow
 async def test_a_pause_is_not_recommended_in_a_pause(shop: Shop, capfd: pytest.CaptureFixture[str]) -> None:
     migration = shop.migrate("ALTER TABLE hats DROP name", driver="psql", is_paused=True)
     shop.grant(REFUSAL)

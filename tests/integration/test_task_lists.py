@@ -106,6 +106,7 @@ def test_the_queue_of_a_celery_that_does_not_answer_is_guessed_only_while_it_doe
         assert list_waiting_queues(IDLE_CELERY) == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("share", "is_judged"), [(0.94, True), (1.05, False)])
 def test_a_worker_is_not_judged_while_the_cache_is_too_full_to_hand_out_tasks(
     machine: Machine, connection: BlockingCacheConnection, channel: Any, share: float, *, is_judged: bool
@@ -141,7 +142,7 @@ def test_a_look_ends_at_its_deadline_and_writes_its_report(machine: Machine, mon
     assert machine.read_stall() is None
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("library", "key"), [("celery", "feeds"), ("rq", "queue:feeds")])
 @pytest.mark.parametrize("arrivals", [1, 20, 999, 1000, 2345])
 def test_the_tasks_that_still_wait_are_counted(

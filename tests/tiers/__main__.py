@@ -82,6 +82,8 @@ _IN_A_SLICE = ("-m", f"not core and not long and not {WEEKLY}")
 _IN_EACH_SLICE = (
     f"{SIMULATION}test_seeds.py",
     f"{SIMULATION}backups/test_backup_seeds.py",
+    "tests/house/test_errors.py",
+    "tests/house/test_shape.py",
     "tests/house/test_shellcheck.py",
 )
 

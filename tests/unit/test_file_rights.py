@@ -69,6 +69,7 @@ def test_staging_gives_away_and_empties_nothing_behind_a_link(home: Path) -> Non
             chown_and_empty_directory.empty_as_owner(home / "link/inner")
 
 
+@pytest.mark.slow
 def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:
     owned = Ownership(0o750, f"{USER.pw_name}:{USER.pw_gid}")
     for name, status in (

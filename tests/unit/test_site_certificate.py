@@ -59,6 +59,7 @@ def test_each_way_to_save_it_gives_the_same_result(how: str) -> None:
     assert validate_and_order_pem(SAVED[how], DOMAINS, NOW) == CLEAN
 
 
+@pytest.mark.slow
 def test_openssl_loads_the_result_with_an_rsa_key(tmp_path: Path) -> None:
     leaf, key = issued(trustme.KeyType.RSA)
     result = validate_and_order_pem(key + leaf, DOMAINS, NOW)

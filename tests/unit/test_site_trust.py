@@ -96,6 +96,7 @@ def test_a_public_certificate_is_pinned_because_the_nodes_may_lack_its_root(
     assert pin == x509.load_pem_x509_certificate(pem)
 
 
+@pytest.mark.slow
 def test_only_the_latest_pins_are_kept() -> None:
     pins = [certificate_to_pin(issue(), HOST, "") for _ in range(4)]
     assert merge_pins(b"".join(pins[:3]), pins[3]) == b"".join(pins[1:])

@@ -51,6 +51,7 @@ def test_the_tagged_commit_is_the_release(checkout: Path) -> None:
     assert [version_from_source(each) for each in copies(checkout)] == [NEXT] * 3
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "setting",
     ["log.decorate=full", "log.excludeDecoration=refs/tags", "status.showUntrackedFiles=no"],

@@ -189,6 +189,7 @@ def test_land_and_alerts_speak_of_an_outage_that_has_just_ended_in_the_past(
     assert "it is unknown whether your customers were served" in shown
 
 
+@pytest.mark.slow
 def test_land_does_not_say_that_customers_noticed_nothing_if_nobody_looked(
     nodes: Nodes, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -261,6 +262,7 @@ def test_status_names_the_stewards_that_could_call_nobody(nodes: Nodes, capsys: 
     assert shell("status", "--strict").status == 0
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("cleared_wall_s", "status"), [(None, 1), (WALL_S + 60, 0)])
 def test_an_alarm_that_is_resolved_does_not_fail_the_list_of_all_alerts(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], cleared_wall_s: float | None, status: int

@@ -94,6 +94,7 @@ async def test_ipv6_alone_is_enough(server: Server) -> None:
     assert server.senders == [V6, V6]
 
 
+@pytest.mark.slow
 async def test_a_silent_ipv4_only_delays_the_message(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flightmode.alerts.channels.http_client._FAMILY_CONNECT_TIMEOUT_S", 0.3)
     server.is_ipv4_silent = True

@@ -157,6 +157,7 @@ async def test_a_site_that_fails_hurts_until_it_answers_again(site: Site) -> Non
     assert await hurt_at(site, lambda now_s: 1 <= now_s < 40, 60) == [25, 30, 35, 40]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_cas")
 async def test_a_site_that_fails_most_requests_hurts(site: Site) -> None:
     dice = random.Random(1)

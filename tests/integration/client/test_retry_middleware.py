@@ -188,6 +188,7 @@ async def test_only_a_request_that_has_written_nothing_is_invited_to_come_again(
     assert ("Please check" if orders else "try again") in done.text
 
 
+@pytest.mark.slow
 async def test_the_third_failure_is_reported(visit):
     done = await visit("atomic", ["write", failure("always")])
     assert (done.outcome, done.counts["reports"]) == ((500, 3, 0), 1)
@@ -205,6 +206,7 @@ async def test_later_middleware_and_a_lazy_template_belong_to_the_request(visit)
     assert (await visit("atomic", ["write"], before="fail", token="w" * 32)).outcome == (403, 2, 0)
 
 
+@pytest.mark.slow
 async def test_a_commit_hook_runs_once(visit):
     for view, steps, status in (
         ("atomic", ["hook", "write", failure("commit")], 200),
@@ -229,6 +231,7 @@ async def test_the_second_run_gets_the_whole_body_and_no_session_or_message_of_t
         assert (done.outcome, json.loads(done.text)) == ((200, 2, 1), [1, 1, hashlib.sha256(body).hexdigest()])
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Sending a large body")
 async def test_a_large_upload_arrives_whole_but_is_not_repeated(visit):
     body = os.urandom(3_000_000)

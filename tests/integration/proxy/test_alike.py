@@ -117,5 +117,6 @@ def test_a_bind_between_two_errors_does_not_run_a_skipped_statement(made: Scene)
         assert words(wire.until_ready()) == ["2", "22012", "I"]
 
 
+@pytest.mark.slow
 def test_a_seed_is_always_the_same_session():
     assert str(session(7)) == str(session(7)) != str(session(8))

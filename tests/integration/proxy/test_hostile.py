@@ -330,6 +330,7 @@ NONSENSE = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("answer", NONSENSE)
 def test_pitfall_38_nonsense_of_a_server_is_its_loss_and_told_as_that(answer: str):
     with (

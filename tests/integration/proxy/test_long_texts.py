@@ -55,6 +55,7 @@ def test_who_prepares_for_ever_and_closes_nothing_is_ended():
             assert other.execute("SELECT 1").fetchone() == (1,)
 
 
+@pytest.mark.slow
 def test_a_name_of_ours_that_a_client_deallocates_is_missed_by_nobody():
     pool = {"pool_mode": "transaction", "pool_size": 1}
     with staged(databases={"*": pool}) as stage, stage.connect() as one, stage.connect() as other:

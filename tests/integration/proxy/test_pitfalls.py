@@ -121,6 +121,7 @@ def test_pitfall_04_a_statement_never_runs_without_the_role_that_its_client_has_
     assert stage.value("SELECT count(*) FROM t WHERE n = 404") == 0
 
 
+@pytest.mark.slow
 def test_pitfall_05_a_transaction_that_the_server_gave_up_leaves_the_connection(stage: Stage):
     with driver(stage, options="-c idle_in_transaction_session_timeout=200") as connection:
         pid = connection.execute("SELECT pg_backend_pid()").fetchone()
@@ -296,6 +297,7 @@ def test_pitfall_21_a_begin_is_never_put_off(stage: Stage):
 # ------------------------------------------------------------------ cancel and start-up
 
 
+@pytest.mark.slow
 def test_pitfall_23_a_cancel_that_comes_late_strikes_nobody(stage: Stage):
     with driver(stage) as first, driver(stage) as second:
         first.execute("SELECT 1")
@@ -537,6 +539,7 @@ def test_pitfall_47_a_long_row_goes_through_in_parts(stage: Stage):
         assert row == (long + "é", 7)
 
 
+@pytest.mark.slow
 def test_pitfall_49_without_descriptors_those_who_are_in_go_on(stage: Stage):
     with another(stage, files=48) as made, driver(made) as connection:
         connection.execute("SELECT 1")

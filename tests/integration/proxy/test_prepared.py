@@ -105,6 +105,7 @@ MIGRATIONS = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", MIGRATIONS)
 async def test_pitfall_12_a_parse_after_a_migration_elsewhere_gets_the_new_types(stage: Stage, case: str):
     before, after, sql, value, expected = MIGRATIONS[case]

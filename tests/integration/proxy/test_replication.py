@@ -52,6 +52,7 @@ def test_who_comes_to_replicate_is_told_when_no_primary_comes():
         stage.connect(replication="database")
 
 
+@pytest.mark.slow
 def test_who_waits_to_replicate_is_sent_away():
     with without_primary() as (stage, console), ThreadPoolExecutor(1) as beside:
         coming = comes(beside, stage, console)

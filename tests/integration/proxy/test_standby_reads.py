@@ -145,6 +145,7 @@ def test_a_standby_that_only_this_machine_does_not_reach_is_done_without(pair: P
         until_blocking(lambda: is_at_standby(reader), "it is back at the standby")
 
 
+@pytest.mark.slow
 def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(pair: Pair):
     read = "SELECT pg_is_in_recovery(), count(*) >= 0 FROM told"
     with (

@@ -299,6 +299,7 @@ def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, i
         assert new.ask(query("COMMIT")) == ["COMMIT", "I"]
 
 
+@pytest.mark.slow
 def test_a_function_that_keeps_something_keeps_its_server(stage: Stage):
     with stage.connect() as one, stage.console() as console:
         one.execute("SELECT pg_create_physical_replication_slot('kept', false, true)")

@@ -56,6 +56,7 @@ def test_a_statement_that_takes_too_long_is_cancelled_and_the_client_stays():
         connection.execute("SELECT pg_sleep(0.2)")
 
 
+@pytest.mark.slow
 def test_limits_of_time_come_with_a_reload(stage: Stage):
     asleep = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     with client(stage.proxy.port) as wire, stage.console() as console:

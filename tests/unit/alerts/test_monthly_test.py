@@ -190,7 +190,7 @@ def test_one_reachable_person_is_enough_for_the_heartbeat() -> None:
     assert [is_nobody_reachable(book, (), people, DAY_S) for people in (["jo"], ["jo", "anna"])] == [True, False]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("by", "is_skipped"),
     [

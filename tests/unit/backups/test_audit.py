@@ -106,6 +106,7 @@ async def test_the_read_back_compares_the_checksum(old: Stage) -> None:
     assert await gaps(old, DAY) == [(2, 3, ArchiveGapCause.DAMAGED)]
 
 
+@pytest.mark.slow
 async def test_an_outage_during_the_read_back_is_no_damage(old: Stage) -> None:
     class Failing(MemoryArchive):
         async def fetch_segment(self, name: str, into: Path, checksum: str | None = None) -> None:
@@ -134,6 +135,7 @@ async def test_another_file_under_the_name_of_ours_is_a_gap(stage: Stage, restar
     assert await gaps(stage, HOUR) == [], "pg_wal still has ours"
 
 
+@pytest.mark.slow
 async def test_files_ahead_of_us_are_an_alarm_at_once_and_cost_one_backup(stage: Stage) -> None:
     for number in range(3, 9):
         stage.repository.stored[name(number)] = (b"another history", stage.world.now)
@@ -159,6 +161,7 @@ async def test_files_ahead_of_us_cost_nothing_if_they_are_removed_in_time(stage:
     assert await gaps(stage) == []
 
 
+@pytest.mark.slow
 async def test_a_writer_that_is_always_first_causes_no_endless_run_of_backups(stage: Stage) -> None:
     for _ in range(10):
         stage.repository.stored[name(stage.server.number)] = (b"theirs", stage.world.now)

@@ -170,6 +170,7 @@ def test_all_runs_what_the_guard_allows_but_does_not_pass(nodes: Nodes, types: T
     assert "entry: refused: no DNS" in text
 
 
+@pytest.mark.slow
 def test_it_says_why_it_starts_nothing(nodes: Nodes, types: Types) -> None:
     def refuses(words: str, why: str) -> None:
         status, text = types(words)

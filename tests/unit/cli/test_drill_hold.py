@@ -57,6 +57,7 @@ def test_each_verb_that_acts_holds_drills_or_has_no_need_to() -> None:
     assert set(VERBS) - SEEN_BY_THE_GUARD - LEAVE_THE_CLUSTER_ALONE == set(HOLD_DRILLS)
 
 
+@pytest.mark.slow
 def test_a_command_holds_while_it_works_and_ends_its_hold_after_a_failure(
     nodes: Nodes, toml: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -263,6 +263,7 @@ def test_the_last_probes_of_a_silent_node_show_their_age(
     assert "passes from ams (30 s ago), fra, wit" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_preflight_waits_for_each_database_node_s_test_record(world: World) -> None:
     ran = world.types("preflight")
     assert "test record of wit" not in ran.out
@@ -281,6 +282,7 @@ def test_preflight_waits_until_the_address_is_back_at_the_bare_domain(world: Wor
     assert f"{ONE} was removed from example.org, and added again" in world.types("preflight").out
 
 
+@pytest.mark.slow
 def test_a_flight_guards_the_changes_and_its_report_has_those_of_dns(world: World) -> None:
     asyncio.run(world.ask("POST", "ams", "/fly", {"until_wall_s": WALL_S + 3600}))
     for words in (("drain", "web1"), ("undrain", "web1"), ("maintenance", "on")):

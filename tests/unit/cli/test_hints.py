@@ -60,6 +60,7 @@ def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(tmp_pat
     assert (ran.error["code"], ran.error["message"]) == ("FM502", "--at needs --from-backup")
 
 
+@pytest.mark.slow
 def test_an_upgrade_that_has_nobody_to_ask_says_so_before_it_makes_anything(
     tmp_path: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,6 +91,7 @@ def test_what_was_given_wrongly_is_given_anew_and_no_file_is_edited(
     assert ran.error["hint"] == "flightmode init --help"
 
 
+@pytest.mark.slow
 def test_where_nothing_can_be_made_init_says_where(made: Path, capsys: Capsys) -> None:
     ran = flightmode(capsys, "init", made / "below" / "it", "--json")
     assert (ran.status, ran.error["code"]) == (73, "FM404")

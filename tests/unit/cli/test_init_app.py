@@ -109,6 +109,7 @@ def test_a_cluster_below_never_wins_over_the_file_in_the_current_directory(
     assert "several clusters" in flightmode(capsys, "check", "--json").error["message"]
 
 
+@pytest.mark.slow
 def test_an_unknown_project_writes_nothing(capsys: pytest.CaptureFixture[str]) -> None:
     commit(Path("hats"), {"requirements.txt": "six"})
     assert flightmode(capsys, "init", "cluster", "--app=hats", "--json").error["code"] == "FM836"
@@ -134,6 +135,7 @@ def test_check_refuses_django_without_settings(capsys: pytest.CaptureFixture[str
         assert any(line in each["what"] for each in ran.json["findings"])
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_it", [False, True])
 def test_the_retry_middleware_is_named_to_a_django_project_without_it(
     capsys: pytest.CaptureFixture[str], has_it: bool
@@ -145,6 +147,7 @@ def test_the_retry_middleware_is_named_to_a_django_project_without_it(
     assert (line in steps[-1]) != has_it
 
 
+@pytest.mark.slow
 def test_a_pasted_domain_reaches_the_hosts_as_a_name(capsys: pytest.CaptureFixture[str]) -> None:
     assert flightmode(capsys, "init", "cluster", *NODES, "--domain=https://a.test/").status == 0
     plain = TOML.read_text()

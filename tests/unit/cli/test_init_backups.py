@@ -85,6 +85,7 @@ def test_without_a_terminal_the_files_of_the_key_are_the_next_step(tmp_path: Pat
         load_host_bundle(load_cluster_dir(toml).config, toml, "ams")
 
 
+@pytest.mark.slow
 def test_a_cluster_may_want_no_backups(tmp_path: Path, capsys: Capsys) -> None:
     steps = flightmode(capsys, "init", tmp_path, "--no-backups", "--json").json["next"]
     assert "backup" not in "".join(steps).replace(str(tmp_path), "")

@@ -100,6 +100,7 @@ def test_a_refusal_hints_at_the_help_of_init(capsys: Capture) -> None:
     assert (ran.status, "hint: flightmode init --help" in ran.err) == (65, True)
 
 
+@pytest.mark.slow
 def test_a_link_to_the_projects_pyproject_is_no_workspace(capsys: Capture) -> None:
     Path("shop").mkdir()
     Path("shop/pyproject.toml").symlink_to("backend/pyproject.toml")
@@ -116,6 +117,7 @@ def test_another_language_needs_only_a_committed_dockerfile(capsys: Capture) -> 
     assert "has no Otherfile" in check(capsys)
 
 
+@pytest.mark.slow
 def test_a_compose_file_for_production_gives_the_image_and_its_commands(capsys: Capture) -> None:
     compose = """
 services:
@@ -169,7 +171,7 @@ def test_the_choice(capsys: Capture, files: dict[str, str], options: tuple[str, 
     assert (image.dockerfile if image else None) == chosen
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["src/Dockerfile", "dockerfiles/web/Dockerfile-prod", "ops/site.Dockerfile"])
 def test_a_dockerfile_in_an_unusual_place_is_named(capsys: Capture, path: str) -> None:
     unwanted = {".devcontainer/Dockerfile": SERVES, "ops/Dockerfile-test": SERVES, "docs/dockerfiles.md": ""}
@@ -179,7 +181,7 @@ def test_a_dockerfile_in_an_unusual_place_is_named(capsys: Capture, path: str) -
     assert "--dockerfile PATH" in reasons
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("exposed", "port"), [("443 80", 80), ("2379", 2379)])
 def test_a_port_that_the_machine_can_not_give_is_forwarded(capsys: Capture, exposed: str, port: int) -> None:
     config, _, warnings = init(capsys, {"Dockerfile": GO.replace("3000", exposed), "main.go": ""})
@@ -189,7 +191,7 @@ def test_a_port_that_the_machine_can_not_give_is_forwarded(capsys: Capture, expo
     assert f"Set `port = {port}` in [app.image]" in check(capsys)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

@@ -50,7 +50,7 @@ def test_init_refuses_before_it_writes_anything(capsys: Capsys, files: dict[str,
     assert any(problem in warning for warning in warnings)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "path", ["compose.yaml", "render.yaml", "railway.json", "theme/package.json", "src/pyproject.toml"]
 )

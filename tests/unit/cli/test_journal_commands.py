@@ -138,6 +138,7 @@ def test_why_tells_a_journal_of_this_machine(journal: Path, made: Path, capsys: 
     assert "clients wait until a standby holds" in " ".join(words.split())
 
 
+@pytest.mark.slow
 def test_why_leaves_out_what_a_healthy_node_does_all_the_time(journal: Path, made: Path, capsys: Capsys) -> None:
     seen = view()
     serves = decide(seen)

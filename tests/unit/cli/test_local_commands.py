@@ -118,6 +118,7 @@ def test_init_renews_certificates_and_keeps_passwords(made: Path, capsys: Capsys
     assert (before[0] != after[0], before[1:]) == (True, after[1:])
 
 
+@pytest.mark.slow
 def test_init_does_not_renew_without_the_authority(made: Path, capsys: Capsys) -> None:
     (made / "ca" / "ca.key").unlink()
     ran = flightmode(capsys, "init", made, "--renew", "--json")
@@ -211,6 +212,7 @@ def test_check_warns_of_a_certificate_that_ends_soon(made: Path, capsys: Capsys)
     assert "the certificate of ams expires in 10 days" in findings(capsys, local(made))["warning"]
 
 
+@pytest.mark.slow
 def test_check_finds_missing_programs_and_users(made: Path, capsys: Capsys) -> None:
     path = local(made)
     add_settings(path, "postgres", 'bin_dir = "nowhere"\nuser = "nobody_of_that_name"')
@@ -219,6 +221,7 @@ def test_check_finds_missing_programs_and_users(made: Path, capsys: Capsys) -> N
     assert "postgres.user: there is no user 'nobody_of_that_name' on this machine" in errors
 
 
+@pytest.mark.slow
 def test_check_finds_programs_of_another_major_version(made: Path, capsys: Capsys) -> None:
     programs = made / "bin"
     programs.mkdir()
@@ -263,7 +266,7 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
     assert "hint: adduser --system --group nobody_of_that_name" in ran.stderr
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["--config {}", "--config={}", "-c {}", "-c{}"])
 def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys, option: str) -> None:
     path = made / "flightmode.toml"
@@ -272,6 +275,7 @@ def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys, 
     assert f"hint: flightmode status --config {path}" in ran.err
 
 
+@pytest.mark.slow
 def test_on_a_node_the_log_of_another_is_not_its_own(
     made: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -329,6 +333,7 @@ def test_a_machine_is_known_by_its_name(made: Path) -> None:
     assert renamed.resolve_node(None) == "fra"
 
 
+@pytest.mark.slow
 def test_the_operators_certificate_lies_beside_the_file_else_the_nodes_is_used(made: Path) -> None:
     here = load_cluster_dir(made / "flightmode.toml")
     assert here.find_operator_cert(None, None) == (made / "operator", "client")
@@ -342,6 +347,7 @@ def test_the_operators_certificate_lies_beside_the_file_else_the_nodes_is_used(m
 # ------------------------------------------------------------------------- agent and fence
 
 
+@pytest.mark.slow
 def test_the_fence_gets_what_the_file_asks_for(made: Path) -> None:
     path = local(made)
     add_settings(path, "fence", 'nft = true\nwatchdog = "/dev/watchdog"')
@@ -395,7 +401,7 @@ def test_durations_are_read_as_people_write_them(text: str, value: float) -> Non
     assert parse_duration(text) == value
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "x", "-5", "0", "25h", "1d", "5 m 3", "nan", "inf"])
 def test_what_is_no_duration_is_a_usage_error(made: Path, capsys: Capsys, text: str) -> None:
     ran = flightmode(capsys, "pause", f"--for={text}", "--config", made / "flightmode.toml")

@@ -269,6 +269,7 @@ def test_an_upgrade_that_was_given_up_leaves_the_file_and_can_be_tried_again(wor
     assert world.events[-4:] == FINISH
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "phase",
     [UpgradePhase.PREPARING, UpgradePhase.COPYING, UpgradePhase.STARTING, UpgradePhase.DONE],

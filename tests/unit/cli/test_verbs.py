@@ -116,7 +116,7 @@ def test_the_help_begins_with_eight_verbs_and_hides_older_names(capsys: pytest.C
     assert set(VERBS) - {verb for panel in verbs for verb in panel} == {"replay"}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [(), ("switchover",), ("node",), ("node", "replace")])
 def test_a_flag_shows_no_type(capsys: pytest.CaptureFixture[str], words: tuple[str, ...]) -> None:
     shown = flightmode(capsys, *words, "--help").out

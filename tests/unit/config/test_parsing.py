@@ -328,6 +328,7 @@ def test_a_mistake_in_a_rule_is_reported_at_its_own_line() -> None:
     assert found.startswith("postgres.hba.1.address (line 16)")
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_lines_of_any_text_can_be_asked_for(text: str) -> None:
     assert all(number >= 1 for number in index_toml_lines(text).values())

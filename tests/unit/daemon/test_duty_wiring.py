@@ -48,6 +48,7 @@ def test_each_duty_runs_where_it_is_needed_and_the_urgent_ones_without_etcd(node
     assert {name: found[name] for name in found.keys() & (everywhere | with_database)} == wanted
 
 
+@pytest.mark.slow
 async def test_first_aid_gets_its_setting_and_reads_the_flight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database_duties, "FirstAidDuty", made := Mock())
     store, flight = MemoryStore(MemoryCluster()), OwnerFlight(1.0, 2.0, "operator")
@@ -73,10 +74,12 @@ def test_the_alerts_ignore_a_stranger_and_the_heartbeat_depends_on_them(
     assert not found["heartbeat"].fit()
 
 
+@pytest.mark.slow
 def test_only_two_duties_leave_something_to_stop(tmp_path: Path) -> None:
     assert [name for name, each in duties("ams", tmp_path).items() if each.close] == ["staging", "statement-costs"]
 
 
+@pytest.mark.slow
 def test_with_an_entry_every_node_probes_and_a_database_node_writes_dns(tmp_path: Path) -> None:
     found = duties("ams", tmp_path, more=ENTRY.format(port=443))
     assert (found["entry-probes"].where, found["dns"].where) == (

@@ -64,6 +64,7 @@ def test_beat_keeps_no_schedule_that_outlasts_a_move(option: str) -> None:
     assert written.startswith("celery -A shop beat -l INFO --schedule ${CELERY_BEAT_SCHEDULE")
 
 
+@pytest.mark.slow
 def test_the_steward_creates_the_table_of_leases_without_any_job(tmp_path: Path) -> None:
     assert "jobs" in duties("ams", tmp_path, more=APP)
 

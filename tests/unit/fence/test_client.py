@@ -92,6 +92,7 @@ async def test_a_closed_connection_is_no_answer(odd: Odd) -> None:
         await odd.client.lift_deadline(1)
 
 
+@pytest.mark.slow
 async def test_silence_is_no_answer_and_ends_in_time(odd: Odd) -> None:
     odd.answer = None
     with pytest.raises(FenceUnreachable, match=r"no answer .* in 0\.2 s") as silent:

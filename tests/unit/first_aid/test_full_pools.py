@@ -136,6 +136,7 @@ def answer(queue: PoolQueue, ago_s: float = 1.0) -> dict[str, Any]:
     return {"proxies": [codec.to_data(Heard("web", ago_s, traffic))]}
 
 
+@pytest.mark.slow
 def test_a_pool_counts_as_full_only_while_its_customers_are_hurt() -> None:
     plain = PoolSettings((), {})
     assert find_full_pools([answer(QUEUE), answer(QUEUE), {"proxies": [7]}], plain) == (POOL,)
@@ -171,6 +172,7 @@ async def test_the_duty_frees_a_pool_under_its_setting_and_says_so(tmp_path: Pat
         assert len((await world.seen()).plan) == 1
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("idle_s", "offered"), [(10, 5), (30, 20), (89, 20)])
 async def test_only_a_person_ends_requests_that_may_wait_for_a_payment_provider(
     tmp_path: Path, idle_s: float, offered: int
@@ -195,7 +197,7 @@ async def test_a_request_that_may_wait_for_a_payment_provider_is_not_ended_with_
     assert [pid for _, pid in world.signalled] == [leak.pid for leak in leaks]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sequel", "outcome", "words"),
     [

@@ -271,6 +271,7 @@ async def test_rehearsals_that_have_stopped_are_a_warning_unless_they_are_off() 
     assert not (await judge(Cluster(BackupPace(rehearse_every_days=0), rehearsal_days=10))).concerns
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("key", "days", "code"),
     [
@@ -376,6 +377,7 @@ async def test_preflight_says_that_unread_backups_are_unknown() -> None:
     assert [(x.go, "unknown" in x.evidence) for x in found.lines if x.name == "backup"] == [(False, True)]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("problem", "site_days", "remark"),
     [

@@ -175,6 +175,7 @@ def test_a_first_look_or_trend_is_not_known_yet_and_keeps_the_cluster_green() ->
     assert boarding(after(KEY, lambda _: 9 * M, 0))[0].go
 
 
+@pytest.mark.slow
 def test_thousands_of_sequences_make_a_small_report_and_one_alert() -> None:
     old = after(KEY, lambda h: 1000 * M + h, 200).found.gauges[0]
     many = [replace(old, key=str(n), used=1800 * M + n, name="x" * 99) for n in range(2000)]

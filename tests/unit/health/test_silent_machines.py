@@ -55,6 +55,7 @@ OFF = {
 }
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", OFF)
 def test_one_machine_is_one_finding_and_one_message(case: str) -> None:
     found, code = OFF[case]

@@ -124,6 +124,7 @@ def test_a_question_that_makes_no_sense_is_not_answered(name: str, value: object
     assert standby.questions == []
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_noise_is_neither(noise: bytes) -> None:
     assert side("fra").handle_datagram(noise, Book(for_s=5.0)) is None

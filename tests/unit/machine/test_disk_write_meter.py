@@ -43,6 +43,7 @@ def test_a_disk_that_the_owner_has_accepted_is_not_reported() -> None:
     assert not any(record_writes(DiskWriteMeter(Path("/wal"), 0.4), [0.5] * 30))
 
 
+@pytest.mark.slow
 async def test_it_leaves_no_file_and_follows_a_directory_that_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_psql_runs_on_the_primary_as_the_owner_and_passes_its_status_on(
     ]
 
 
+@pytest.mark.slow
 async def test_a_failover_in_the_middle_moves_the_creation_to_the_new_primary(
     here: ClusterDir, cluster: Cluster
 ) -> None:
@@ -105,6 +106,7 @@ async def test_a_failover_in_the_middle_moves_the_creation_to_the_new_primary(
     assert await create_databases.plan_databases(here, ignore_progress) == []
 
 
+@pytest.mark.slow
 async def test_a_sick_cluster_gets_its_databases_afterwards_and_they_are_read_back(
     here: ClusterDir, cluster: Cluster
 ) -> None:
@@ -119,6 +121,7 @@ async def test_a_sick_cluster_gets_its_databases_afterwards_and_they_are_read_ba
     assert await work.create_after_rollout() == 1
 
 
+@pytest.mark.slow
 async def test_a_missing_extension_stops_everything_but_a_node_s_replacement(
     here: ClusterDir, cluster: Cluster
 ) -> None:
@@ -131,6 +134,7 @@ async def test_a_missing_extension_stops_everything_but_a_node_s_replacement(
     assert ([type(each) for each in told], cluster.told) == ([Caution], [])
 
 
+@pytest.mark.slow
 async def test_an_extension_whose_package_is_about_to_come_waits_for_it(here: ClusterDir, cluster: Cluster) -> None:
     here = edited(here, "databases", a=Database(extensions=("vector",)))
     here = edited(here, "postgres", extensions=("vector",))

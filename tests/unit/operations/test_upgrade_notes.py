@@ -81,7 +81,7 @@ def test_the_toml_rules_notes_in_and_out(more: str, changed: set[str]) -> None:
     assert found == OF_A_SHORT_FILE ^ changed
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("host", "oldest"),
     [

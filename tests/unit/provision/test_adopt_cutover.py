@@ -82,6 +82,7 @@ def test_a_server_that_serves_stays_and_the_old_one_starts_no_more(tmp_path: Pat
     assert not (tmp_path / "run/flightmode-trial").exists()
 
 
+@pytest.mark.slow
 def test_the_old_one_is_back_when_the_new_one_does_not_serve(tmp_path: Path, runs: Ran) -> None:
     assert runs("forth").returncode == 1
     runs("back")
@@ -113,6 +114,7 @@ def test_one_that_did_not_run_before_is_not_started(tmp_path: Path, runs: Ran) -
     assert f"start {OLD}" not in told(tmp_path)
 
 
+@pytest.mark.slow
 def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(tmp_path: Path, runs: Ran) -> None:
     """Debian's unit reports success even if its server did not start."""
     (tmp_path / "broken").touch()
@@ -123,6 +125,7 @@ def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(tmp_path: 
     assert says(tmp_path).splitlines()[-1] == f"{OLD} does not start: journalctl -u {OLD}"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     "line",
     [

@@ -58,6 +58,7 @@ def test_a_live_application_changes_only_in_its_own_turn(text: str) -> None:
     assert (made.steps, made.app, made.step_titles) == ((), AppWork.RESTART, [AppWork.RESTART])
 
 
+@pytest.mark.slow
 def test_a_restart_needs_a_reason() -> None:
     found = has(PLAIN)
     assert planned(PLAIN, found).app is AppWork.NOTHING

@@ -218,7 +218,7 @@ class Slow(Host):
         return RemoteCommandResult(0, f"os debian 12\nclock {clock_s:.6f}\nend\n", "")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("off_s", [0.0, -60.0, 60.0])
 async def test_a_slow_answer_is_not_taken_for_a_clock_that_is_off(off_s: float) -> None:
     host = build_desired_host(CONFIG, "web", BUNDLE)

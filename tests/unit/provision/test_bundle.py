@@ -70,6 +70,7 @@ def test_without_the_authority_nobody_gets_a_first_certificate(toml: Path) -> No
         load_host_bundle(config_of(toml), toml, "web")
 
 
+@pytest.mark.slow
 def test_certificates_that_end_soon_are_named_before_anything_is_done(toml: Path) -> None:
     config, home = config_of(toml), toml.parent
     for name in NAMES:
@@ -97,6 +98,7 @@ def test_what_the_hint_says_makes_all_of_them_new(toml: Path) -> None:
     assert list_expiry_warnings(config, toml, NAMES) == []
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("host", ["10.0.0.5", "fd00:0::5"])
 def test_a_certificate_for_another_address_is_brought_to_nobody_until_what_the_hint_says(
     toml: Path, capsys: pytest.CaptureFixture[str], host: str
@@ -110,6 +112,7 @@ def test_a_certificate_for_another_address_is_brought_to_nobody_until_what_the_h
     assert list_expiry_warnings(config_of(toml), toml, NAMES[:3]) == []
 
 
+@pytest.mark.slow
 def test_whoever_edits_the_host_of_an_installed_node_is_led_to_the_one_recipe(
     toml: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -174,6 +177,7 @@ def test_a_login_by_certificate_needs_a_ca_that_is_not_ours(toml: Path) -> None:
     assert (bundle.conflicts, bundle.files["tls/clients.crt"]) == ((), theirs)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("path", ["ca/ca.crt", "/etc/flightmode/tls/ca.crt", "theirs/ca.crt"])
 def test_the_proxy_takes_no_ca_of_ours_for_logins(toml: Path, path: str) -> None:
     CertificateAuthority.create("theirs").save(toml.parent / "theirs")

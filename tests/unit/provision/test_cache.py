@@ -221,6 +221,7 @@ def test_the_facts_are_read_from_the_host_s_files(tmp_path: Path) -> None:
     assert all((found.is_installed, found.lacks_rules, found.memory_mb))
 
 
+@pytest.mark.slow
 def test_the_witness_gets_no_key_to_the_data_and_certificates_are_renewed(
     toml: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

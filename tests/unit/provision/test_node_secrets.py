@@ -66,6 +66,7 @@ def test_a_blank_copy_never_hides_its_original(toml: Path) -> None:
         load_host_bundle(config, toml, "wit")
 
 
+@pytest.mark.slow
 def test_an_older_directory_sends_none_either(toml: Path, capsys: pytest.CaptureFixture[str]) -> None:
     as_an_older_init(toml)
     assert on_host(toml, "wit") == OF_A_WITNESS
@@ -194,7 +195,7 @@ def follow_advice(toml: Path, node: str, facts: HostFacts | None = None) -> None
     assert plan_node(toml, node, facts).unfit == ()
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("edited", ["secrets/users", "nodes/ams/secrets/users"])
 @pytest.mark.parametrize("time_s", [1, 2**32])
 def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
@@ -217,7 +218,7 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     assert list_sent(toml, "users") == [HIRED]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["users", "environment"])
 def test_deleting_a_file_brings_no_older_content_back(toml: Path, name: str) -> None:
     write_private(toml.parent / "secrets/users", HIRED)
@@ -258,7 +259,7 @@ def test_a_copy_does_not_hide_an_edit_of_the_server_s_environment(toml: Path) ->
     assert "environment" not in on_host(toml, "wit")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["ams", "wit"])
 def test_a_node_stops_using_a_deleted_heartbeat_url(toml: Path, node: str) -> None:
     for home in (toml.parent, toml.parent / "nodes" / node):
@@ -293,6 +294,7 @@ def test_the_proxy_s_users_do_not_reach_the_witness_once_their_file_is_deleted(t
     assert on_host(toml, "wit") == OF_A_WITNESS
 
 
+@pytest.mark.slow
 def test_a_different_copy_of_an_ssh_key_leaves_the_node_and_is_not_lost(toml: Path) -> None:
     write_private(toml.parent / "secrets/id_ed25519", "one\n")
     write_private(toml.parent / "nodes/ams/secrets/id_ed25519", "another\n")
@@ -319,7 +321,7 @@ def test_the_last_copy_of_the_staging_secrets_stays_in_the_directory_only(toml: 
     assert "staging.env" in in_directory(toml, "ams")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["secrets/backup-ssh-key", "../id_ed25519"])
 def test_a_node_keeps_its_own_key_with_the_name_of_the_operator_s(toml: Path, path: str) -> None:
     write_private(toml.parent / "nodes/ams/secrets" / Path(path).name, "key\n")

@@ -93,6 +93,7 @@ def test_neither_postgres_nor_the_proxy_has_a_key_for_etcd(toml: Path) -> None:
     assert access.classify_certificate(common_name({"subject": subject}), None) is CallerKind.PROXY
 
 
+@pytest.mark.slow
 def test_their_certificates_follow_the_node_s(toml: Path) -> None:
     home, first = toml.parent, list_contents(describe_node(toml), OF_POSTGRES)
     assert list_contents(describe_node(toml), OF_POSTGRES) == first

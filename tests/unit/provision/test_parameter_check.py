@@ -50,7 +50,7 @@ def test_without_settings_or_a_change_there_is_nothing_to_judge() -> None:
     assert first.title == STEP
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.skipif(not BIN.exists() or os.geteuid() != 0, reason="PostgreSQL 15 and root")
 @pytest.mark.parametrize(
     ("lines", "word"),

@@ -48,6 +48,7 @@ def test_a_missing_server_or_an_old_pgbackrest_brings_pgdg(tmp_path: Path, own: 
     assert ours.endswith("-pgdg\nPin-Priority: 500\n")
 
 
+@pytest.mark.slow
 def test_what_pgdg_lacks_too_is_named(tmp_path: Path) -> None:
     said, _ = run(tmp_path, "", pgdg="pgbackrest=2.50")
     assert "no suitable postgresql-18 pgbackrest (it has 2.50)," in said

@@ -52,6 +52,7 @@ class Installing:
         """There is no connection to close."""
 
 
+@pytest.mark.slow
 async def test_a_step_that_was_carried_out_says_whose_time_it_was() -> None:
     steps = (
         ProvisionStep("install etcd", INSTALL, debian=True),

@@ -74,6 +74,7 @@ def test_a_removal_may_be_repeated_and_leaves_no_empty_directory(tmp_path: Path)
     assert not room.exists()
 
 
+@pytest.mark.slow
 def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
     with subprocess.Popen(["sleep", "60"], cwd=room / "postgres") as process:
         try:
@@ -114,6 +115,7 @@ def systemctl(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_what_is_not_there_or_stops_is_stopped(systemctl: Path) -> None:
     for name, after in (("a.service", "inactive"), ("b.service", "failed")):
         (systemctl / f"{name}.load").write_text("loaded\n")

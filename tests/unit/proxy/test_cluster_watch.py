@@ -176,7 +176,7 @@ def record(name: str, **changes: object) -> Put:
     return Put(keys.member(CLUSTER, name), codec.dump(member(name, **changes)))
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("writes", "reads"),
     [

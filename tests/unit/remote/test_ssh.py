@@ -58,6 +58,7 @@ async def test_the_hint_is_what_a_person_would_type(tmp_path: Path) -> None:
     assert caught.value.hint_text == f"ssh -p {port} admin@127.0.0.1"
 
 
+@pytest.mark.slow
 async def test_who_ends_without_reading_its_input_has_ended_well(tmp_path: Path) -> None:
     """A command may exit before its input is sent.  That must not count as a broken connection."""
 

@@ -42,6 +42,7 @@ async def test_a_sudo_that_wants_a_password_is_refused_at_once(tmp_path: Path, s
     assert caught.value.hint_text == f"ssh -i {there.key} -p {there.port} ubuntu@127.0.0.1"
 
 
+@pytest.mark.slow
 async def test_a_cloud_image_that_turns_root_away_names_its_user(tmp_path: Path) -> None:
     said = shlex.quote('Please login as the user "ubuntu" rather than the user "root".')
     async with login(tmp_path, "root", f"echo {said}; exit 142") as there:
@@ -51,6 +52,7 @@ async def test_a_cloud_image_that_turns_root_away_names_its_user(tmp_path: Path)
         await host.close()
 
 
+@pytest.mark.slow
 async def test_the_umask_of_a_hardened_login_does_not_reach_a_command(tmp_path: Path) -> None:
     async with login(tmp_path, "ubuntu", "umask 077", sudo='umask 027; shift; "$@"') as there:
         host = await SshHost.connect("ams", "127.0.0.1", there)

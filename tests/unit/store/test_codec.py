@@ -55,7 +55,7 @@ def test_every_word_comes_back_as_it_went(word: type, data: st.DataObject) -> No
     assert load(word, dump_without_defaults(value)) == value
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", get_args(Action), ids=lambda verb: verb.__name__)
 @few
 @given(data=st.data())
@@ -125,6 +125,7 @@ def test_an_unreadable_record_of_a_newer_version_is_named_as_such() -> None:
         from_data(ClusterState, newer)
 
 
+@pytest.mark.slow
 @given(st.binary())
 def test_any_bytes_are_a_state_or_the_one_error(record: bytes) -> None:
     try:

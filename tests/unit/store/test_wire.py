@@ -34,6 +34,7 @@ def test_the_end_of_a_prefix_is_the_first_key_after_it(prefix: bytes, end: bytes
     assert etcd_messages.prefix_end(prefix) == end
 
 
+@pytest.mark.slow
 @given(prefix=st.binary(max_size=4), key=st.binary(min_size=1, max_size=6))
 def test_a_key_lies_in_the_range_of_a_prefix_if_and_only_if_it_begins_with_it(prefix: bytes, key: bytes) -> None:
     end = etcd_messages.prefix_end(prefix)
@@ -41,6 +42,7 @@ def test_a_key_lies_in_the_range_of_a_prefix_if_and_only_if_it_begins_with_it(pr
     assert inside == key.startswith(prefix)
 
 
+@pytest.mark.slow
 @given(raw=st.binary(min_size=1, max_size=20))
 def test_foreign_keys_that_are_not_utf8_survive_the_round_trip(raw: bytes) -> None:
     answer = {

@@ -78,12 +78,13 @@ def test_the_age_counts_from_the_start_that_the_rule_knows() -> None:
     assert Phones(WEEK + 12).watch(replace(DECAY, since_wall_s=MIDNIGHT_S), until=WEEK + 13).loud
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("answers", [False, True])
 def test_a_far_deadline_rings_in_its_last_week_and_not_before(answers: bool) -> None:
     assert Phones(answers=answers).watch(ending(40 * 24), until=34 * 24).loud[0] == 33 * 24 + 9
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("hour", range(0, 24, 3))
 def test_damage_that_grows_rings_within_a_day_and_daily_whatever_people_answer(hour: int) -> None:
     loud = Phones(hour, answers=True).watch(ending(hour), until=hour + 72).loud
@@ -99,6 +100,7 @@ def test_a_deadline_that_is_always_now_counts_as_passed() -> None:
     assert got.loud == [18, 42]
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_leaves_half_of_the_time() -> None:
     assert Phones(0, answers=True).watch(ending(WEEK + 9), until=WEEK - 12).loud == [9, 96 + 9, 144 + 9]
 
@@ -120,6 +122,7 @@ def test_a_deadline_before_the_morning_rings_at_night_unless_it_was_ignored_by_d
     assert Phones(0).watch(ending(28), until=32).loud == [9, 13, 17]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("answers", [False, True])
 def test_a_choice_is_told_once(answers: bool) -> None:
     got = Phones(answers=answers).watch(replace(DECAY, chosen=True), until=365 * 24, step=24)

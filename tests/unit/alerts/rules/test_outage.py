@@ -74,6 +74,7 @@ def test_a_recent_failover_does_not_delay_the_alarm_for_an_outage_that_is_seen_l
     assert pending.raised_wall_s == wall_s - 5
 
 
+@pytest.mark.slow
 def test_a_moment_without_a_primary_after_the_recovery_rings_nobody() -> None:
     """A repeat would be due by then."""
     watch = Watch()

@@ -69,6 +69,7 @@ def test_the_chart_library_is_unchanged_and_has_its_licence() -> None:
     assert "MIT" in (PAGE / "static/dygraph-LICENSE.txt").read_text()
 
 
+@pytest.mark.slow
 def test_a_wheel_holds_the_templates_and_the_static_files() -> None:
     data = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
     packed = {

@@ -38,6 +38,7 @@ async def test_the_plots_have_values_pauses_and_gaps(record: Path) -> None:
         assert (columns[name][0], columns[name][-5] is None) == (None, False), name
 
 
+@pytest.mark.slow
 async def test_another_node_fills_the_time_in_which_this_one_was_down(
     record: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,6 +69,7 @@ async def test_the_forecast_is_of_the_leader_s_disk(record: Path) -> None:
     assert forecast["text"].startswith("full in 10")
 
 
+@pytest.mark.slow
 async def test_an_incident_is_told_from_another_node_s_record(record: Path) -> None:
     node = Node("wit")
     node.others.nodes["fra"] = Node("fra", record)

@@ -214,6 +214,7 @@ async def test_a_catch_up_gives_way_on_its_own_node(node: Node) -> None:
     assert [outcome.error and outcome.error.code for outcome in record.outcomes] == ["FM821"]
 
 
+@pytest.mark.slow
 async def test_a_watcher_waits_for_the_next_line_and_for_the_outcome(node: Node) -> None:
     await node.order(ROLLBACK)
     async with asyncio.timeout(5):

@@ -150,6 +150,7 @@ async def test_a_deletion_takes_only_the_entry_that_it_names(
     assert os.listdir(config.place.path) == ["a"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("is_sftp", [False, True])
 async def test_a_failed_write_leaves_no_draft(config: ArchiveConfig, over_sftp: ArchiveConfig, is_sftp: bool) -> None:
     await upload(config, "a/b", b"x", 60)
@@ -158,6 +159,7 @@ async def test_a_failed_write_leaves_no_draft(config: ArchiveConfig, over_sftp: 
     assert list(stored(config)) == ["a/b"]
 
 
+@pytest.mark.slow
 def test_the_repository_s_parent_need_not_be_readable(config: ArchiveConfig) -> None:
     user = os.getuid() or pwd.getpwnam("nobody").pw_uid
     with tempfile.TemporaryDirectory() as parent:

@@ -72,6 +72,7 @@ def test_unplanned_backups_do_not_shorten_the_period(days: Sequence[float], kept
     assert left("F" * len(days), 4, days) == "F" * kept
 
 
+@pytest.mark.slow
 @given(st.text("FiXxAW", max_size=12), st.integers(1, 4))
 def test_the_wanted_number_of_good_full_backups_always_stays(letters: str, keep_full: int) -> None:
     assert left(letters, keep_full).count("F") >= min(keep_full, letters.count("F"))

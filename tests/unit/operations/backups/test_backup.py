@@ -119,6 +119,7 @@ async def test_a_cached_answer_does_not_end_a_request_with_the_previous_one(stag
     assert len(told) == 2
 
 
+@pytest.mark.slow
 async def test_a_node_of_an_earlier_version_is_not_taken_for_a_silent_one(stage: Stage) -> None:
     person = Person(stage, [], left_out=("hindrance", "backup_duty", "rehearsal_duty"))
     with pytest.raises(RequestUnfinished, match="within 3600 s; the request stays open"):

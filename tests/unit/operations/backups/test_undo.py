@@ -133,6 +133,7 @@ async def test_a_database_comes_back_from_before_its_drop_only_after_a_yes(steps
     assert (done.applied, steps.database.restore_into_cluster.await_count) == (yes, int(yes))
 
 
+@pytest.mark.slow
 async def test_a_failed_clean_up_after_the_commit_invites_no_retry(steps: Steps) -> None:
     steps.scratch.remove.side_effect = [None, PostgresError("it does not stop")]
     with pytest.raises(FailedAfterRestore, match=r"is done. Do not repeat.*it does not stop"):
@@ -149,6 +150,7 @@ async def test_a_table_that_is_back_is_never_reported_as_unchanged(
         await steps.undo(yes=True)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("clean_up_fails", [False, True])
 async def test_a_commit_without_an_answer_invites_no_retry(
     steps: Steps, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clean_up_fails: bool

@@ -83,6 +83,7 @@ def test_a_renewal_extends_only_an_old_ca(
         assert (round(found.days_left), found.expires_wall_s) == (after, found.authority_expires_wall_s)
 
 
+@pytest.mark.slow
 def test_machines_trust_each_other_while_the_extended_ca_is_rolled_out(here: ClusterDir) -> None:
     old, new = here.home / "old", here.home / "operator"
     age_authorities(here.home, 20)
@@ -112,6 +113,7 @@ def test_the_applications_ca_is_not_replaced_when_only_its_key_is_away(here: Clu
     assert app_certificates.read_apps_ca_certificates(here.home) == trusted
 
 
+@pytest.mark.slow
 def test_an_interruption_between_a_key_and_its_certificate_names_the_repair(here: ClusterDir) -> None:
     shorten(here, "operator")
     with pytest.raises(CertificateInvalid, match="init --renew"):

@@ -40,6 +40,7 @@ async def test_each_node_has_them_before_the_primary_goes_by_them(made: Path) ->
     assert len({after[path] for path in changed}) == len(OWN)
 
 
+@pytest.mark.slow
 async def test_while_a_node_is_away_nothing_changes(made: Path) -> None:
     before, here = secrets(made), load_cluster_dir(made / "flightmode.toml")
     with pytest.raises(HostUnreachable):

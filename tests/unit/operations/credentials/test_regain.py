@@ -56,6 +56,7 @@ def test_a_new_directory_is_made_of_what_a_node_has(node: Path, tmp_path: Path, 
     assert check_certificate(made / "apps" / "web" / "tls", "client").name == "web"
 
 
+@pytest.mark.slow
 def test_the_machines_keep_their_logins(node: Path, tmp_path: Path) -> None:
     node.with_name("ssh-logins.json").write_text('{"fra": {"ssh_user": "debian"}}')
     assert (
@@ -71,6 +72,7 @@ def test_the_files_that_flightmode_toml_names_are_saved(node: Path, tmp_path: Pa
     assert read_private_text(tmp_path / "found/own/users") == '"shop" "word"'
 
 
+@pytest.mark.slow
 def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(node: Path, tmp_path: Path) -> None:
     here = rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
     old = extract_public_keys((node.parent / "nodes/ams/tls/ca.crt").read_bytes())
@@ -85,6 +87,7 @@ def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(
     assert not old & extract_public_keys(ours.read_bytes())
 
 
+@pytest.mark.slow
 def test_clients_of_an_adopted_server_stay_trusted(node: Path, tmp_path: Path) -> None:
     tls, theirs = node.parent / "nodes" / "ams" / "tls", tmp_path / "theirs"
     CertificateAuthority.create("of the old server").save(theirs)
@@ -99,6 +102,7 @@ def test_clients_of_an_adopted_server_stay_trusted(node: Path, tmp_path: Path) -
     ) | extract_public_keys(theirs_pem)
 
 
+@pytest.mark.slow
 def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_path: Path) -> None:
     here = rebuild_cluster_dir(load_cluster_dir(node), "ams", tmp_path / "found")
     both = here.path.parent / "nodes" / "fra" / "tls" / "ca.crt"

@@ -123,7 +123,7 @@ def test_no_flag_stands_for_the_name(
     assert door.knocks == 0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("said", "words"), [("shop\n", []), (" shop \n", []), ("", ["--name=shop"])])
 def test_its_name_lets_it_begin(
     said: str,
@@ -140,7 +140,7 @@ def test_its_name_lets_it_begin(
     assert door.knocks > 0
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ber", "AMS", ""])
 def test_only_machines_that_there_are_can_be_left_out(
     name: str, made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
@@ -164,6 +164,7 @@ async def test_machines_that_do_not_answer_are_named_all_at_once_with_what_leave
     assert world.told == []
 
 
+@pytest.mark.slow
 async def test_when_no_machine_answers_none_is_taken_for_dead(made: Path, door: Door) -> None:
     """The likely cause is the operator's network or ssh key."""
     for without in ([], ["ams"]):
@@ -188,6 +189,7 @@ def test_not_all_machines_can_be_left_out(
     assert door.knocks == 0
 
 
+@pytest.mark.slow
 async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys: Capsys) -> None:
     world = World(away={"fra"})
     done = await destroy_cluster(load_cluster_dir(made), world, without=["fra"], report=ignore_progress)
@@ -200,6 +202,7 @@ async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys
     assert "when it is back: flightmode destroy --config" in told
 
 
+@pytest.mark.slow
 async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(made: Path, tmp_path: Path) -> None:
     world = World(authority=CertificateAuthority.create("shop").pem)
     with pytest.raises(HostUnfit, check=lambda error: error.changed_nothing) as refused:
@@ -211,12 +214,14 @@ async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(made: Path
     assert len(world.told) == 3
 
 
+@pytest.mark.slow
 async def test_the_directory_that_a_cluster_was_made_with_is_proof(made: Path) -> None:
     world = World(authority=(made.parent / "ca" / "ca.crt").read_bytes())
     await destroy_cluster(load_cluster_dir(made), world, without=[], report=ignore_progress)
     assert len(world.told) == 3
 
 
+@pytest.mark.slow
 async def test_with_all_machines_there_nothing_is_left_out(made: Path, capsys: Capsys) -> None:
     done = await destroy_cluster(load_cluster_dir(made), World(), without=[], report=ignore_progress)
     print_destroy_leftovers(load_cluster_dir(made), done.left_out)

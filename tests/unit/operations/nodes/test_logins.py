@@ -121,7 +121,7 @@ def test_a_command_asks_once_where_an_alias_leads(ssh_config: Path, toml: Path, 
     assert (tmp_path / "looks").read_text() == "\n"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("ssh_config")
 @pytest.mark.parametrize(("node", "adopt"), [("box", "10.0.0.4"), ("10.0.0.4", "box")])
 def test_adopt_logs_in_like_its_node(

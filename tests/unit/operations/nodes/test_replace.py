@@ -205,7 +205,6 @@ def test_the_new_machine_has_the_ports_that_clients_know(toml: Path) -> None:
         assert exchange.settings == here.config.nodes["fra"].model_copy(update={"host": "10.0.0.4"})
 
 
-@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("host", "days"), [("10.0.0.2", -1), ("10.0.0.99", 9)])
 async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_once(
     toml: Path, host: str, days: int
@@ -571,7 +570,6 @@ async def test_a_key_that_a_staying_node_s_release_refuses_changes_nothing(toml:
     assert (world.told, read_config_text(toml)) == ([], before)
 
 
-@pytest.mark.slow_but_first
 @pytest.mark.parametrize("has_successor", [True, False])
 async def test_an_unfit_application_machine_changes_nothing(has_successor: bool, toml: Path) -> None:
     replace_file_text(toml, before := f'{read_config_text(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')

@@ -67,7 +67,7 @@ async def test_a_person_is_told_who_is_still_lost(toml: Path) -> None:
     assert f"flightmode node replace wit --config {toml}" in news[-1].text
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("event", [FOLLOW, "provision ams fra"])
 async def test_one_that_was_cut_off_is_finished_while_another_is_lost(toml: Path, event: str) -> None:
     world = one_left({"wit"})

@@ -161,7 +161,7 @@ async def test_a_restore_does_not_wait_for_the_key_of_the_ca(toml: Path) -> None
     assert list_left_secrets_records(toml)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("from_backup", [False, True])
 async def test_the_plan_of_provision_changes_no_file(toml: Path, from_backup: bool) -> None:
@@ -174,7 +174,7 @@ async def test_the_plan_of_provision_changes_no_file(toml: Path, from_backup: bo
     assert ("revokes" in str(report.mock_calls)) == from_backup
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("verb", ["config apply", "upgrade", "upgrade --system"])
 def test_the_plan_of_a_rolling_change_changes_no_file(
@@ -255,6 +255,7 @@ async def test_a_restore_revokes_nothing_while_production_answers(toml: Path, tm
     assert list_left_secrets_records(toml)
 
 
+@pytest.mark.slow
 async def test_a_machine_that_destroy_leaves_out_is_recorded(toml: Path) -> None:
     report = Mock()
     await destroy_cluster(load_cluster_dir(toml), World(), without=["fra"], report=report)
@@ -262,6 +263,7 @@ async def test_a_machine_that_destroy_leaves_out_is_recorded(toml: Path) -> None
     assert "secrets renew" in str(report.mock_calls)
 
 
+@pytest.mark.slow
 async def test_an_application_that_config_apply_removes_is_recorded(
     toml: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

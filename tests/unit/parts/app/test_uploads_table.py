@@ -67,6 +67,7 @@ def test_a_host_that_keeps_an_older_release_gets_neither_setting() -> None:
     assert len(list_unknown_settings(config, "0.3.0")) == 2
 
 
+@pytest.mark.slow
 def test_each_site_gets_only_its_own_bucket_and_key(home: Path) -> None:
     production = build_app_environment(load(home), home)
     staging = build_staging_environment(load(home), home, "postgresql://copy")
@@ -77,7 +78,7 @@ def test_each_site_gets_only_its_own_bucket_and_key(home: Path) -> None:
         assert variables["AWS_S3_ENDPOINT_URL"] == "https://s3.example.org"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("uri_style", "addressing_style"), [("path", "path"), ("host", "virtual")])
 def test_the_address_has_boto3_s_words(home: Path, uri_style: str, addressing_style: str) -> None:
     config = parse_config(f'{TEXT}\n{APP}{TABLE}uri_style = "{uri_style}"\nregion = "fsn1"\n')
@@ -85,6 +86,7 @@ def test_the_address_has_boto3_s_words(home: Path, uri_style: str, addressing_st
     assert (variables["AWS_S3_ADDRESSING_STYLE"], variables["AWS_S3_REGION_NAME"]) == (addressing_style, "fsn1")
 
 
+@pytest.mark.slow
 def test_the_key_and_the_region_of_another_aws_service_stay(home: Path) -> None:
     mail = {"AWS_ACCESS_KEY_ID": "mail", "AWS_SECRET_ACCESS_KEY": "word", "AWS_DEFAULT_REGION": "eu-west-1"}
     assert mail.keys().isdisjoint(build_app_environment(load(home), home))
@@ -101,6 +103,7 @@ def test_a_secrets_file_cannot_replace_the_checked_key(home: Path) -> None:
         build_staging_environment(load(home), home, "postgresql://copy")
 
 
+@pytest.mark.slow
 def test_the_staging_site_gets_production_s_key_under_no_name(home: Path) -> None:
     key = read_secret(home / "secrets", KEY_FILES[1])
     write_private(home.parent / "staging.env", f"S3_SECRET={key}\nS3_URL=https://s3.example.org\n")
@@ -130,6 +133,7 @@ def test_preflight_without_the_key_says_unknown(home: Path) -> None:
     assert (line.go, "unknown" in line.evidence, line.remedy.startswith("install -m 600")) == (False, True, True)
 
 
+@pytest.mark.slow
 def test_regain_saves_the_key_in_its_own_files(home: Path) -> None:
     config = load(home)
     write_private(home / "secrets" / KEY_FILES[1], 'a$b\\"c')
@@ -144,7 +148,7 @@ def test_regain_saves_the_key_in_its_own_files(home: Path) -> None:
     assert build_app_environment(config, home) == variables
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("finding", "options", "stops"),
     [

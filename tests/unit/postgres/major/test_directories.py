@@ -149,6 +149,7 @@ async def test_damaged_notes_are_not_taken_for_no_upgrade(tmp_path: Path) -> Non
         await node.roll_back()
 
 
+@pytest.mark.slow
 async def test_the_old_programs_must_be_sound_too(tmp_path: Path) -> None:
     config = replace(config_in(tmp_path), uid=os.geteuid(), gid=os.getegid())
     fill(config.data_dir, {"PG_VERSION": "17\n"})

@@ -134,6 +134,7 @@ def test_a_postmaster_that_exits_while_its_walsenders_are_sought_has_none(
         assert server.returncode == 0
 
 
+@pytest.mark.slow
 async def test_no_background_worker_starts_in_restored_data(node: PostgresConfig) -> None:
     parameters = (("max_worker_processes", "8"),)
     scratch = scratch_of(replace(node, parameters=parameters, bin_dir=node.socket_dir / "bin"))

@@ -138,6 +138,7 @@ async def test_what_is_missing_comes_behind_what_is_there(scene: Scene) -> None:
     assert list(scene.config.data_dir.parent.glob("*.wal")) == []
 
 
+@pytest.mark.slow
 async def test_the_second_storage_has_what_the_first_cannot_give(scene: Scene) -> None:
     first, second = (
         Archive(scene.late, each, "1", scene.config.data_dir, lambda: 0.0)
@@ -147,6 +148,7 @@ async def test_the_second_storage_has_what_the_first_cannot_give(scene: Scene) -
     assert scene.path(HELD - 1).read_bytes() == segment(HELD - 1)
 
 
+@pytest.mark.slow
 async def test_where_the_leader_still_has_it_nothing_is_fetched(scene: Scene) -> None:
     scene.held = LAST
     scene.repository.answers = False
@@ -163,6 +165,7 @@ async def test_a_segment_that_is_on_its_way_to_the_storage_is_waited_for(scene: 
     assert scene.path(HELD - 1).read_bytes() == segment(HELD - 1)
 
 
+@pytest.mark.slow
 async def test_a_storage_that_is_empty_is_not_waited_for(scene: Scene) -> None:
     """The storage's disk may not be mounted.  The cluster would have no standby during the wait."""
     scene.late, scene.repository.stored = scene.repository.stored, {}

@@ -46,6 +46,7 @@ def test_one_that_could_not_come_back_is_not_stopped() -> None:
     assert "`echo auto > /etc/postgresql/15/main/start.conf`" in told
 
 
+@pytest.mark.slow
 def test_data_on_another_node_are_its_own_business_where_nothing_is_taken_over() -> None:
     theirs = replace(BARE, has_data=True)
     assert found(ams=BARE, fra=theirs) == []
@@ -110,6 +111,7 @@ async def plans(fra: str) -> list[HostPlan]:
     return await plan_all_hosts(ADOPTING, hosts, remotes, NOTHING_NEW)
 
 
+@pytest.mark.slow
 async def test_it_is_told_before_anything_is_done_anywhere() -> None:
     assert [each.unfit for each in await plans("")] == [(), ()]
     with pytest.raises(HostUnfit, match=f"^FM804: fra has files in {DATA}", check=lambda error: error.changed_nothing):

@@ -74,7 +74,7 @@ def list_restarted(plan: HostPlan) -> list[str]:
     return [unit for unit in (AGENT, STEWARD, PROXY) if any(unit in title for title in plan.step_titles)]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ['health_path = "/up"', 'check_path = "/"', 'run_once = ["mail"]', 'database = "b"'])
 @pytest.mark.parametrize(("name", "readers"), [("ams", [STEWARD, PROXY]), ("wit", [STEWARD]), ("web", [PROXY])])
 def test_only_the_readers_restart_also_after_an_interruption(line: str, name: str, readers: list[str]) -> None:
@@ -172,6 +172,7 @@ def test_a_running_api_follows_the_site_s_pages(tmp_path: Path, monkeypatch: pyt
         assert (site.seen.site.static, site.seen.site.health_path, site.seen.site.has_health_page) == expected
 
 
+@pytest.mark.slow
 def test_a_first_application_restarts_the_services() -> None:
     facts = build_facts(toml=BEFORE.replace('"serve"', '""'))
     assert {*plan_edit(BEFORE, facts).step_titles} >= RESTARTS

@@ -110,6 +110,7 @@ def test_the_repository_is_the_one_of_the_installation(tmp_path: Path) -> None:
     assert supported_release.find_repository(None) is None
 
 
+@pytest.mark.slow
 def test_the_probe_finds_each_leftover(tmp_path: Path) -> None:
     def probe(group: str) -> UpgradeState:
         script = UPGRADE_STATE_PROBE.replace(CURRENT, f"{tmp_path}/current").replace(ETC, str(tmp_path))
@@ -140,6 +141,7 @@ def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
     return path
 
 
+@pytest.mark.slow
 async def test_an_unreachable_machine_is_an_obstacle_only_if_it_is_to_get_the_release(toml: Path) -> None:
     cluster_dir = load_cluster_dir(toml)
     await supported_release.require_supported_release(cluster_dir)

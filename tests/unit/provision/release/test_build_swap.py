@@ -53,6 +53,7 @@ async def test_a_boot_is_told_to_remove_the_file(host: Host, tmp_path: Path) -> 
     assert host.calls(rules) == [f"r! {tmp_path}/builds.swap", f"r! {tmp_path}/{rules}"]
 
 
+@pytest.mark.slow
 async def test_services_may_not_swap_until_the_file_is_gone(host: Host, tmp_path: Path) -> None:
     services = (f"flightmode-{name}.service" for name in ("proxy", "build-1", "limited"))
     limits = [tmp_path / "cgroup/system.slice" / name / "memory.swap.max" for name in (PRODUCTION.slice, *services)]

@@ -65,7 +65,7 @@ async def test_a_running_node_of_1_gb_compiles_only_with_a_swap_file(tmp_path: P
     assert (host.calls("malloc") == ["narenas:1,dirty_decay_ms:0"]) == can_swap
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "why"),
     [
@@ -91,7 +91,7 @@ async def test_a_failed_build_says_why_and_no_step_begins(tmp_path: Path, error:
     assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_missing", "why"),
     [(True, "could not download Rust.*FLIGHTMODE_RUST_MIRROR.*404"), (False, "does not have the pinned SHA-256")],
@@ -167,7 +167,7 @@ def make_checkout(here: Host, monkeypatch: pytest.MonkeyPatch, cargo_version: st
     return mine
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("cargo_version", ["cargo 1.99.1 (1a2b3c4d5 2026-10-01)", ""])
 async def test_a_host_compiles_for_a_checkout_whose_rust_is_too_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cargo_version: str
@@ -209,6 +209,7 @@ def test_the_output_of_an_earlier_build_is_not_taken_for_this_one_s(
         compile_locally(here, sources, "release")
 
 
+@pytest.mark.slow
 async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
     (host.cluster_dir / "made" / "lib_native.so").write_bytes(b"")
@@ -284,6 +285,7 @@ async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc
     assert release.binaries_for(INTEL, HostRole.DATABASE) is None
 
 
+@pytest.mark.slow
 async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: Path) -> None:
     hosts = {name: Host(tmp_path / name) for name in ("wit", "ams")}
     plans = [HostPlan("wit", (), (ProvisionStep("install", release=True),), role=HostRole.WITNESS)]
@@ -292,6 +294,7 @@ async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: 
     assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1]
 
 
+@pytest.mark.slow
 async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
     (host.cluster_dir / "bin/cp").write_text('#!/bin/sh\nshift $(($# - 1))\nln -s "$HERE"/made/* "$1"\n')

@@ -161,6 +161,7 @@ async def forge(dist: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[st
     await server.close()
 
 
+@pytest.mark.slow
 async def test_wheels_come_from_the_installed_ones_https_folder(forge: str, tmp_path: Path) -> None:
     assert (await prepare(install_from(f"{forge}/release"), tmp_path))[0] == []
 

@@ -51,6 +51,7 @@ def test_what_restarts_agents_and_etcd_comes_after_all_else() -> None:
     assert (later.done, later.of) == (3, 4)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_does_not_exist_yet_is_made_on_all_machines_at_once() -> None:
     for name in (*NODES, "web"):
         at_once, later = split_off_restarts(planned(name, BARE))
@@ -77,6 +78,7 @@ def test_a_firewall_waits_for_nobody() -> None:
     assert later.steps == ()
 
 
+@pytest.mark.slow
 def test_a_restart_of_etcd_is_known_as_one() -> None:
     host = want("fra")
     copy = "/etc/flightmode/etcd-tls/node.crt"

@@ -88,7 +88,7 @@ def test_a_relative_path_starts_at_the_toml_of_the_host(tmp_path: Path) -> None:
     assert build_desired_host(config, "web", bundle(toml("sockets"))).proxy_writes == "/etc/flightmode/sockets"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("directory", "line"),
     [
@@ -125,6 +125,7 @@ def rights(path: Path) -> tuple[str, int]:
     return path.owner(), stat.S_IMODE(path.stat().st_mode)
 
 
+@pytest.mark.slow
 @as_root
 def test_the_script_creates_a_directory_or_takes_over_an_empty_one(room: Path) -> None:
     new, of_docker = room / "run/it's $new/s", room / "docker"
@@ -173,6 +174,7 @@ def may_use(user: str, group: str, right: str, path: Path) -> bool:
     return subprocess.run([*who, "sh", "-c", 'test "$@"', "-", right, path], check=False).returncode == 0
 
 
+@pytest.mark.slow
 @as_root
 def test_the_old_proxy_keeps_its_directory_until_the_new_unit_is_loaded(room: Path) -> None:
     with socket.socket(socket.AF_UNIX) as old:
@@ -184,6 +186,7 @@ def test_the_old_proxy_keeps_its_directory_until_the_new_unit_is_loaded(room: Pa
         assert (rights(room), (room / ".s.PGSQL.1").owner()) == ((loaded, 0o755), loaded)
 
 
+@pytest.mark.slow
 @as_root
 def test_the_proxy_gets_through_private_directories_and_the_clients_keep_their_group(
     room: Path,

@@ -237,6 +237,7 @@ async def test_successes_alone_are_written_once_a_minute(node: Node) -> None:
     assert [each.succeeded for each in (await node.round(0)).counts] == [18]
 
 
+@pytest.mark.slow
 async def test_the_loop_outlives_a_mistake_and_writes_its_last_counts(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -300,6 +301,7 @@ async def test_a_jump_of_the_clock_counts_as_no_time(node: Node) -> None:
     assert sum(each.to_s - each.from_s for each in found.spans) == 20
 
 
+@pytest.mark.slow
 async def test_alerts_deeds_drills_and_deploys_are_recorded_once(node: Node) -> None:
     signal = AlertSignal("FM652", "", AlertLevel.ALARM, SECRET, SECRET, SECRET)
     alert = Alert("A1", signal, 1.0, 4.0, 5.0, 1, "anna", 3.0, (SentMessage("anna", 2.0),))
@@ -328,6 +330,7 @@ async def test_alerts_deeds_drills_and_deploys_are_recorded_once(node: Node) -> 
     assert SECRET.encode() not in node.stored()
 
 
+@pytest.mark.slow
 async def test_a_storm_of_errors_takes_few_rows_and_keeps_its_count(node: Node) -> None:
     await node.round(0)
     line = f"2027-01-15 08:00:01.250 UTC [7] 23505 ERROR:  duplicate {SECRET}\n"

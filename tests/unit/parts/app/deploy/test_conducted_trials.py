@@ -81,7 +81,7 @@ async def test_a_trial_for_tasks_is_judged_on_all_machines_and_may_be_repeated(c
     assert cluster.story == going_back
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("suspicion", "is_last"), [(ERRORS, True), (Suspicion(Symptom.SLOW_PAGES, "slow"), False)])
 async def test_only_a_trial_for_errors_ends_the_watch(cluster: Cluster, suspicion: Suspicion, *, is_last: bool) -> None:
     await deploy_and_order_trial(cluster, suspicion)
@@ -102,7 +102,7 @@ def refuse_traffic_step(patch: pytest.MonkeyPatch, step: str, number: int) -> No
     patch.setattr(DeployTraffic, step, refuse)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["drain_machine", "undrain_machine"])
 @pytest.mark.parametrize(("number", "is_better", "wanted"), [(1, True, "c"), (2, True, "b"), (2, False, "c")])
 async def test_a_catch_up_ends_an_unfinished_trial_by_its_verdict(

@@ -92,7 +92,7 @@ async def test_the_alarm_about_the_previous_release_lasts_until_a_deploy_succeed
     assert (await cluster.read()).return_watch is None
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rollback", "during_flight", "release"),
     [("never", True, "c"), ("in-flight", False, "c"), ("in-flight", True, "b"), ("always", False, "b")],
@@ -323,7 +323,7 @@ async def test_a_deploy_that_was_rolled_back_over_ssh_is_not_continued(cluster: 
     assert (cluster.releases, cluster.story) == (["b", "b"], "")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("built", ["", "ab"], ids=["new machines", "after a removal of [app]"])
 async def test_machines_without_a_record_wait_for_a_deploy_which_migrates(cluster: Cluster, built: str) -> None:
     cluster.hosts = {name: Host(name, cluster, built=set(built)) for name in cluster.hosts}
@@ -406,7 +406,7 @@ def app_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deploy_machines, "choose_record", lambda *facts: choose_record(*facts[:-1], nodes=()))
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 @pytest.mark.parametrize(
     "lie",
@@ -447,6 +447,7 @@ async def order_rollback_as_owner(cluster: Cluster, *without: str) -> None:
     await cluster.records.update(lambda record: open_order(record, order, Orderer.OWNER))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("release", ["b", "c"])
 @pytest.mark.parametrize("changes", sample_in_core([1, 3, 5, 8, 12, 16, -1], 8))
 async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(
@@ -464,7 +465,7 @@ async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(
     assert (cluster.releases, cluster.drained, cluster.history) == (["b", "b"], set(), ["a", "b"])
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [OrderKind.DEPLOY, OrderKind.RESTART])
 @pytest.mark.parametrize("knows_history", [True, False])
 async def test_giving_up_an_order_that_has_not_begun_changes_nothing(
@@ -499,7 +500,7 @@ async def test_a_machine_that_never_lists_its_build_fails_the_deploy(cluster: Cl
     assert "c could not be built on fra" in error.message
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", ["", "now soon", f"now {'9' * 5000}", "now 1\ndeploys.json {"], ids=range(4))
 async def test_a_garbled_inspection_names_its_machine(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, answer: str
@@ -511,7 +512,7 @@ async def test_a_garbled_inspection_names_its_machine(
     assert (await cluster.order(OrderKind.DEPLOY, "c")).error.message.startswith("fra can't be inspected")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.usefixtures("app_machines")
 @pytest.mark.parametrize("running", ["a", "b"])
 async def test_after_a_failed_deploy_the_cluster_s_release_serves(cluster: Cluster, running: str) -> None:
@@ -587,6 +588,7 @@ async def test_the_doubt_of_an_older_version_does_not_overrule_etcd(cluster: Clu
     assert (cluster.releases, (await cluster.read()).deploys.history) == (["c", "c"], ("a", "b", "c"))
 
 
+@pytest.mark.slow
 async def test_the_cluster_learns_that_its_deploy_was_taken_back_over_ssh(cluster: Cluster) -> None:
     cluster.lives = 4
     with pytest.raises(Killed):

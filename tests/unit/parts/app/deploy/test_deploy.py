@@ -47,6 +47,7 @@ async def test_after_a_failure_all_machines_serve_the_old_release(
     assert (site.story, site.history, site.drained) == (story, ["a"], set())
 
 
+@pytest.mark.slow
 async def test_a_release_that_fails_with_customers_is_taken_back(site: Site) -> None:
     site.breaks_with_customers = "b"
     with pytest.raises(errors.ReleaseUnhealthy, match="migration has run"):
@@ -54,7 +55,7 @@ async def test_a_release_that_fails_with_customers_is_taken_back(site: Site) -> 
     assert site.story.endswith("b ams, undrain ams, drain ams, a ams, undrain ams")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("lives", [-1, 8, 9, 10, 11])
 async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
     monkeypatch: pytest.MonkeyPatch, lives: int
@@ -74,7 +75,7 @@ async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
     assert (site.releases, site.drained, site.gaps) == (["a", "a"], set(), 0)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes_at_once", [False, True])
 async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
     monkeypatch: pytest.MonkeyPatch, crashes_at_once: bool
@@ -103,7 +104,7 @@ async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
     assert (site.releases, site.history, site.drained) == (["b", "b"], ["a", "b"], set())
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("lives", [4, 7, 8, 9, 10])
 async def test_a_killed_deploy_continues_and_ends_its_drain(site: Site, lives: int) -> None:
     site.lives = lives
@@ -193,6 +194,7 @@ async def test_a_rollback_that_no_machine_has_recorded_is_no_success(monkeypatch
     assert site.history == ["a", "b"]
 
 
+@pytest.mark.slow
 async def test_a_machine_that_was_down_stays_drained_until_it_has_caught_up(site: Site) -> None:
     site.hosts["fra"].is_off = True
     with pytest.raises(errors.MachineLeftOut, match="--without fra") as refusal:
@@ -215,6 +217,7 @@ async def test_a_machine_that_was_down_stays_drained_until_it_has_caught_up(site
     assert await catch_up_machines(site.cluster_dir, report=site.news.append, connect=site.connect) == []
 
 
+@pytest.mark.slow
 async def test_catching_up_does_not_finish_somebody_s_deploy(site: Site) -> None:
     site.lives = 9
     with pytest.raises(Killed):
@@ -265,6 +268,7 @@ async def test_web_sockets_are_closed_but_an_entry_that_still_sends_stops_it(sit
     assert site.releases == ["b", "b"]
 
 
+@pytest.mark.slow
 async def test_the_first_deploy_needs_no_entry_that_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
     site = Site(monkeypatch)
     site.silent, site.broken = "ams fra", {"a"}
@@ -289,6 +293,7 @@ async def test_without_an_entry_it_says_that_there_is_a_gap(
     assert site.cautions.count("there is a gap") == 2
 
 
+@pytest.mark.slow
 async def test_the_user_s_command_runs_for_each_drained_machine(site: Site, tmp_path: Path) -> None:
     log = tmp_path / "log"
     words = ["sh", "-c", f"echo {{name}}={{host}} >> {log}; [ {{name}} != $0 ]"]

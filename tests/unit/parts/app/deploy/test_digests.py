@@ -65,6 +65,7 @@ async def test_a_new_node_gets_only_the_archive_that_was_deployed(site: Site) ->
     assert (node.received, node.current) == (b"source", "b")
 
 
+@pytest.mark.slow
 async def test_a_new_application_s_machine_gets_only_that_archive_too(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -91,7 +92,7 @@ async def test_a_refused_rollback_changes_nothing(site: Site) -> None:
     assert (site.story, site.hosts["ams"].record) == ("", before)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", [b"", b"[1]"])
 async def test_an_upgrade_learns_older_releases_from_the_nodes(site: Site, tmp_path: Path, damaged: bytes) -> None:
     leave_records_as_an_older_version_did(site)
@@ -112,7 +113,7 @@ async def test_no_digest_is_learned_from_an_application_s_machine(site: Site) ->
     assert site.releases == ["b", "b"]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["catch-up", "rollback"])
 async def test_a_machine_that_was_left_out_starts_no_other_archive_of_that_name(site: Site, change: str) -> None:
     site.hosts["web"].is_off = True
@@ -164,6 +165,7 @@ async def test_a_forged_record_does_not_choose_where_a_rollback_goes(site: Site)
     assert "on web is ignored, because it is not signed" in site.cautions
 
 
+@pytest.mark.slow
 async def test_a_signature_covers_the_whole_record(site: Site) -> None:
     web = site.hosts["web"]
     web.record = web.record.replace('"serial":', '"serial":9').replace('["a","b"]', '["a"]')
@@ -182,7 +184,7 @@ async def test_a_deploy_from_another_computer_reaches_the_node_that_was_left_out
     assert site.releases == ["c", "c"]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("marks", [{}, {"is_unconfirmed": True, "confirmed": "b"}])
 async def test_only_a_deploy_settles_unsigned_records_that_disagree(site: Site, marks: dict[str, object]) -> None:
     with pytest.raises(MachineLeftOut):
@@ -230,6 +232,7 @@ async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: 
     assert "on web is ignored" in site.cautions
 
 
+@pytest.mark.slow
 async def test_a_node_s_static_files_win(site: Site) -> None:
     async with connect_machines(site.cluster_dir, site.connect, site.news.append) as machines:
         await machines.read_state()

@@ -152,6 +152,7 @@ async def test_a_release_that_serves_nowhere_goes_back_and_the_error_names_the_c
     assert is_at_rest(shop)
 
 
+@pytest.mark.slow
 async def test_a_failover_is_not_blamed_on_the_migration(site: Site) -> None:
     site.broken = {"migrate"}
     site.migration_error = "  Applying shop.0002_size...\ndjango.db.utils.OperationalError: rolled back by a failover"
@@ -214,7 +215,7 @@ def abandon_migrations(shop: Site, monkeypatch: pytest.MonkeyPatch, count: int, 
     return migrations
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("tells_commit", [True, False])
 async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repeated_within_the_hold(
     shop: Site, monkeypatch: pytest.MonkeyPatch, tells_commit: bool

@@ -73,6 +73,7 @@ async def test_a_layer_that_nobody_has_intact_is_uploaded_by_the_next_deploy(ima
     assert (record.layers, record.deploys.target, images.cluster.releases) == ({}, "", ["a", "a"])
 
 
+@pytest.mark.slow
 async def test_a_volume_stops_a_first_deploy_even_if_a_node_without_the_upload_takes_over(images: ImageCluster) -> None:
     def die_after_the_builds(event: str) -> None:
         if event == "build fra":
@@ -169,6 +170,7 @@ def read_chunks(machine: Scratch) -> set[bytes]:
     return {chunk.read_bytes() for chunk in (machine.root / "chunks").iterdir()}
 
 
+@pytest.mark.slow
 def test_a_chunk_stays_as_long_as_a_kept_image_has_it(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     for release in ("kept", "running", "old"):
@@ -181,6 +183,7 @@ def test_a_chunk_stays_as_long_as_a_kept_image_has_it(tmp_path: Path) -> None:
     assert read_chunks(machine) == {b"base", b"kept", b"running", b"coming"}
 
 
+@pytest.mark.slow
 def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (tmp_path / "run").mkdir()
@@ -192,7 +195,7 @@ def test_a_failed_unpacking_deletes_the_damaged_chunks(tmp_path: Path) -> None:
     assert read_chunks(machine) == {b"top"}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spare_mb", "build", "status"), [(0, "exit 0", 0), (0, "exit 3", 3), (2**40, "exec sleep 600", 1)]
 )
@@ -246,7 +249,7 @@ def test_only_an_image_with_a_port_of_its_own_may_bind_any_port(
         assert drop_in.exists() == (release == "fixed")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("current", "is_switching", "stays"), [("source", False, False), ("source", True, True), ("image", False, True)]
 )
@@ -265,6 +268,7 @@ def test_a_start_after_an_interrupted_switch_takes_the_sandbox_of_images_from_a_
     assert {Path(machine.moved(path)).exists() for path in list_drop_ins(PRODUCTION)} == {stays}
 
 
+@pytest.mark.slow
 def test_a_failed_load_and_pruning_both_free_the_store(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     for name in ("run", "store"):
@@ -279,6 +283,7 @@ def test_a_failed_load_and_pruning_both_free_the_store(tmp_path: Path) -> None:
     assert (tmp_path / "verbs").read_text() == "store prune\n" * 2
 
 
+@pytest.mark.slow
 def test_podman_is_asked_for_room_before_a_build_only_if_the_disk_lacks_it(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (tmp_path / "store").mkdir()

@@ -171,12 +171,14 @@ async def test_a_failure_of_systemd_is_not_the_command_s(two: TwoShells) -> None
         await two.run("true")
 
 
+@pytest.mark.slow
 async def test_a_release_that_a_deploy_may_be_deleting_is_not_entered(two: TwoShells) -> None:
     two.fra.before_lease = (two.fra.scratch.root / "current").unlink
     with pytest.raises(CommandNotStarted, match="a deploy has just changed the release"):
         await two.run("true")
 
 
+@pytest.mark.slow
 async def test_a_machine_that_is_off_is_named(two: TwoShells) -> None:
     del two.up["ams"]
     assert await two.run("true") == 0
@@ -186,6 +188,7 @@ async def test_a_machine_that_is_off_is_named(two: TwoShells) -> None:
         await two.run("true")
 
 
+@pytest.mark.slow
 async def test_the_user_may_name_the_machine(two: TwoShells, capfdbinary: Capfd) -> None:
     assert await two.run("pwd", machine="ams") == 0
     assert capfdbinary.readouterr().out.endswith(b"/ams/app/releases/a\n")
@@ -203,6 +206,7 @@ def fail_first_deploy(two: TwoShells, release: str, step: DeployStepKind = Deplo
         (markers / built).touch()
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("step", "machine"), [(DeployStepKind.MIGRATE, None), (DeployStepKind.SWITCH, "fra")])
 async def test_after_a_failed_first_deploy_its_release_is_used(
     two: TwoShells, capfdbinary: Capfd, step: DeployStepKind, machine: str | None
@@ -220,6 +224,7 @@ async def test_after_a_failed_first_build_the_user_is_told_to_deploy(two: TwoShe
     assert raised.value.hint_text == "flightmode deploy"
 
 
+@pytest.mark.slow
 async def test_a_failed_release_is_not_entered_once_the_next_deploy_has_begun(two: TwoShells) -> None:
     fail_first_deploy(two, "b")
     two.fra.before_lease = lambda: fail_first_deploy(two, "c")

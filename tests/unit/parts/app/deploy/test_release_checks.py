@@ -129,7 +129,7 @@ async def test_the_previous_release_is_watched_in_turn(page: int | None, *, is_d
     assert (counted.counted_wall_s, bool(counted.harm)) == (leader.site.now_s, is_told)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("drills", "kind"),
     [

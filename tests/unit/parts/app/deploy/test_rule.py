@@ -159,6 +159,7 @@ def test_a_worker_that_crashes_after_the_undrain_takes_the_deploy_no_further(nam
     assert (world.releases, world.failed, world.record.drains, world.paused) == ("aaa", True, (), [])
 
 
+@pytest.mark.slow
 def test_an_interrupted_deploy_can_be_rolled_back_or_replaced() -> None:
     for world in killed():
         list(world.rollback())

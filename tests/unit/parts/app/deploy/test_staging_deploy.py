@@ -129,6 +129,7 @@ async def test_a_deploy_names_no_place_of_production_and_drains_nothing(bed: Bed
     assert "KEY" not in bed.fra.files[STAGING.environment_file]
 
 
+@pytest.mark.slow
 async def test_the_same_commit_migrates_again_only_for_a_new_copy(bed: Bed) -> None:
     await bed.deploy()
     assert ((await bed.deploy()).restarted, bed.site.story) == ((), "")

@@ -147,6 +147,7 @@ async def test_an_entrypoint_that_fails_stops_nothing_but_one_that_is_killed_doe
     assert "[app] start_s =" in error.message
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("output", "advice"),
     [
@@ -169,7 +170,7 @@ async def test_a_server_that_answers_with_an_error_was_not_migrating(starts: Sta
     assert "start_s" not in error.message
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("is_healthy", [True, False])
 def test_workers_and_jobs_wait_for_the_first_start_of_the_web_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_healthy: bool

@@ -57,6 +57,7 @@ def old(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> OldSite:
     return site
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("plan", [True, False])
 def test_an_upgrade_names_them_until_the_machines_have_the_new_values(
     old: OldSite, monkeypatch: pytest.MonkeyPatch, plan: bool

@@ -206,6 +206,7 @@ def test_a_prompt_hides_the_secret_and_takes_no_part_of_a_key(shop: Shop, monkey
         env._read_secrets(["KEY"])
 
 
+@pytest.mark.slow
 def test_an_edit_during_the_prompt_stays_pending(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     def read_secrets(names: list[str]) -> dict[str, str]:
         shop.toml.write_text(SETTINGS.replace('"old"', '"pending"'))
@@ -306,7 +307,7 @@ def test_a_refused_drain_leaves_the_files(shop: Shop) -> None:
     assert (shop.site.story, shop.toml.read_text()) == ("", SETTINGS)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("lives", range(1, 15, 2))
 def test_a_killed_command_is_finished_by_its_repetition(shop: Shop, lives: int) -> None:
     shop.site.lives = lives
@@ -384,6 +385,7 @@ def test_a_link_and_the_line_ends_of_windows_stay(shop: Shop) -> None:
     assert target.read_bytes() == f"{SECRETS}KEY=one\n".replace("\n", "\r\n").encode()
 
 
+@pytest.mark.slow
 def test_a_variable_that_would_restart_the_cache_is_left_to_provision(shop: Shop) -> None:
     shop.toml.write_text(f"{SETTINGS}[cache]\nmemory_mb = 64\n")
     assert "would restart the cache" in shop.types("set", "REDIS_URL={cache.url}").err

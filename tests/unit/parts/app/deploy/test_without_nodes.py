@@ -38,7 +38,7 @@ async def test_a_rollback_goes_on_if_etcd_has_only_just_failed(site: Site) -> No
     assert "`flightmode undrain ams`" in site.cautions, "etcd may have recorded the drain"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(("event", "left"), [("drain ams", {"ams"}), ("a ams", {"ams"}), ("undrain ams", set())])
 async def test_the_next_deploy_ends_a_drain_that_a_rollback_could_not_end(
     site: Site, event: str, left: set[str]
@@ -53,6 +53,7 @@ async def test_the_next_deploy_ends_a_drain_that_a_rollback_could_not_end(
     assert site.drained == set()
 
 
+@pytest.mark.slow
 async def test_a_rollback_without_nodes_takes_an_interrupted_deploy_back(site: Site) -> None:
     site.lives = 9
     with pytest.raises(Killed):

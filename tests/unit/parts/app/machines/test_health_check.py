@@ -57,6 +57,7 @@ def test_the_answer_must_come_from_the_unit(check: AppHealthCheck, monkeypatch: 
     assert "another program than web listens" in wait_until_healthy(check)[0]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("status", "has_started"), [(200, True), (500, True), (503, True), (502, False)])
 def test_a_health_page_that_needs_the_workers_does_not_keep_them_from_a_first_start(
     check: AppHealthCheck, monkeypatch: pytest.MonkeyPatch, status: int, has_started: bool

@@ -104,7 +104,7 @@ def test_the_mode_python_never_runs_the_entrypoint() -> None:
         assert start == run_image.plan_start("python", ["probe"], {}, VARIABLES, "/bin/sh")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("last_lines", ['"$@"; echo done', '"$@"\necho done', 'env "$@"\necho done'])
 def test_a_failure_counts_if_only_the_entrypoint_finds_the_program(tmp_path: Path, last_lines: str) -> None:
     (tmp_path / "migrate-shop").symlink_to("/bin/false")
@@ -113,7 +113,7 @@ def test_a_failure_counts_if_only_the_entrypoint_finds_the_program(tmp_path: Pat
         assert run(entrypoint, "migrate", "migrate-shop").returncode == 1
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ['exec echo shop "$@"', 'true\necho shop "$@"\n'])
 def test_a_script_may_pass_a_subcommand_to_its_program(tmp_path: Path, text: str) -> None:
     result = run(write_entrypoint(tmp_path, text), "migrate", "upgrade-schema")
@@ -127,7 +127,7 @@ def test_a_start_deletes_only_the_layers_that_nobody_uses(tmp_path: Path) -> Non
     assert [*tmp_path.iterdir()] == []
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
 def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str) -> None:
     entrypoint = write_entrypoint(tmp_path, text)
@@ -140,7 +140,7 @@ def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str)
         assert (result.returncode, "ENTRYPOINT has not started" in result.stderr) == (127, True)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("last_lines", ['exec "$@"', "exec $@", 'eval "$*"', '"$@"\ntrue', '"$@" | cat'])
 def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Path, last_lines: str) -> None:
     entrypoint = write_entrypoint(tmp_path, f"export BY=start\n{last_lines}")
@@ -149,7 +149,7 @@ def test_a_command_keeps_its_words_and_status_through_an_entrypoint(tmp_path: Pa
         assert (result.returncode, result.stdout) == (status, "{start}  here\n")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "command"),
     [
@@ -173,6 +173,7 @@ def test_an_entrypoint_that_never_reads_its_arguments_is_skipped(tmp_path: Path)
 SERVES_BY_DEFAULT = 'case $1 in bash|sh) exec "$@" ;; *) echo serving; exec sleep 60 ;; esac'
 
 
+@pytest.mark.slow
 def test_a_migration_that_became_the_web_server_is_ended(tmp_path: Path) -> None:
     image = {"entrypoint": write_entrypoint(tmp_path, SERVES_BY_DEFAULT), "cmd": ["web"]}
     arguments = list_arguments(image, "migrate", "echo migrating", within_s=0.2)
@@ -204,6 +205,7 @@ def test_a_worker_that_gets_its_lease_late_has_time_for_its_entrypoint(monkeypat
     assert health_check.wait_until_healthy(check) == ("after 60 s, not started", "beat")
 
 
+@pytest.mark.slow
 def test_the_stall_guard_takes_neither_podman_nor_the_watcher_for_a_program(tmp_path: Path) -> None:
     (tmp_path / run_image.WATCHER_NAME).symlink_to(sys.executable)
     (tmp_path / "podman").symlink_to("/bin/cat")
@@ -270,7 +272,7 @@ def test_a_subcommand_replaces_that_of_the_image() -> None:
     assert run(["echo", "shop"], "migrate", "upgrade-schema", cmd="serve-http").stdout == "shop upgrade-schema\n"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "last_lines",
     [
@@ -286,7 +288,7 @@ def test_a_script_that_runs_its_arguments_needs_no_cmd(tmp_path: Path, last_line
     assert run(entrypoint, "command", "printenv BY", cmd="").stdout == "start\n"
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("cmd", ["", "sleep 1", "server-of-the-environment shop.wsgi"])
 def test_a_program_that_runs_its_arguments_gets_the_command(cmd: str) -> None:
     assert run(["env", "BY=runner"], "migrate", "printenv BY", cmd=cmd).stdout == "runner\n"
@@ -298,7 +300,7 @@ def test_a_shell_as_the_entrypoint_gets_all_words_and_hides_no_failure() -> None
     assert run(["sh", "-c"], "migrate", "false; true").returncode == 1
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["false; true", "false | cat"])
 def test_a_failure_inside_a_migration_or_a_build_is_not_hidden(command: str) -> None:
     assert [run([], mode, command).returncode for mode in ("migrate", "build", "command")] == [1, 1, 0]
@@ -310,7 +312,7 @@ def test_a_migration_is_strict_without_bash_too() -> None:
     assert [subprocess.run(start.words, check=False).returncode for start in starts] == [1, 0]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("init", ["tini", "dumb-init", ""])
 def test_the_stall_guard_finds_the_worker_behind_an_entrypoint(tmp_path: Path, init: str) -> None:
     entrypoint = write_entrypoint(tmp_path, '"$@"\ntrue')

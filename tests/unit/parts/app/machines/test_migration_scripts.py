@@ -134,6 +134,7 @@ def test_only_the_owner_of_the_lock_reads_events_and_grants_a_hold(machine: Scra
 STARTED = f"stop {WEB_UNIT}, restart {WEB_UNIT}, check"
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("failing", "calls"),
     [

@@ -95,6 +95,7 @@ def test_a_release_that_a_job_uses_stays_although_no_release_is_the_previous_one
     assert sorted(release.name for release in releases.iterdir()) == [*"ac"]
 
 
+@pytest.mark.slow
 def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     releases = machine.root / "releases"
@@ -112,6 +113,7 @@ def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     assert not [*(machine.root / "archives").iterdir()]
 
 
+@pytest.mark.slow
 def test_a_package_cache_that_has_outgrown_the_release_starts_over(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (machine.root / "cache").mkdir(parents=True)
@@ -121,6 +123,7 @@ def test_a_package_cache_that_has_outgrown_the_release_starts_over(tmp_path: Pat
         assert (machine.root / "cache").exists() == stays
 
 
+@pytest.mark.slow
 def test_the_migration_runs_in_the_sandbox_and_counts_only_if_it_succeeds(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     machine.root.mkdir()

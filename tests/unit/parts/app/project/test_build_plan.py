@@ -67,7 +67,7 @@ def test_included_files_are_read_as_people_save_them() -> None:
         plan_build(make_project({"requirements.txt": "-r ../base.txt"}))
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", SAMPLES)
 def test_a_lock_is_installed_by_its_tool_until_it_is_stale(tool: str) -> None:
     sample = SAMPLES[tool]

@@ -74,6 +74,7 @@ async def test_a_missing_stylesheet_stops_a_first_deploy(monkeypatch: pytest.Mon
     assert (site.releases, "site.css" in site.cautions) == (["a", "a"], False)
 
 
+@pytest.mark.slow
 async def test_only_the_first_deploy_after_a_restore_is_spared(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     site = Site(monkeypatch)
     site.facts = {"is_debug": True}
@@ -86,6 +87,7 @@ async def test_only_the_first_deploy_after_a_restore_is_spared(monkeypatch: pyte
         await site.deploy("b")
 
 
+@pytest.mark.slow
 async def test_a_build_that_lacks_one_variable_names_all_of_them(site: Site) -> None:
     site.facts = {"missing": ["ONE", "TWO"]}
     site.broken = {"app.build"}

@@ -45,6 +45,7 @@ def test_only_yes_may_lose_its_reader(signals: str, command: str, succeeds: bool
     assert (subprocess.run(words, capture_output=True, check=False).returncode == 0) == succeeds
 
 
+@pytest.mark.slow
 def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (machine.root / "built").mkdir(parents=True)
@@ -122,12 +123,13 @@ def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path
     assert "setuptools==80." in install_packages("/app", plan_build(make_project({"requirements.txt": ""})))
 
 
+@pytest.mark.slow
 def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path) -> None:
     calls = record_uv_calls(tmp_path, read_sample("pipenv"))
     assert calls[2].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
 def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
     tool = sample.partition("-")[0]
@@ -182,7 +184,7 @@ def test_only_an_unchanged_module_takes_over_its_bytecode(tmp_path: Path) -> Non
     assert f".pyc matches {new}/same.py" in process.stderr
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", ["bin/pre_compile", "bin/post_compile"])
 def test_a_script_for_heroku_is_named_until_a_command_names_it(tmp_path: Path, hook: str) -> None:
     commit(tmp_path, {"requirements.txt": "", hook: "false"})
@@ -208,7 +210,7 @@ touch {PRODUCTION.last_python_file}
     assert {path.name.partition(".")[0] for path in (tmp_path / "new").rglob("*.pyc")} == {"a", "mode"}
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("is_distrusted", [False, True])
 def test_no_build_uses_the_bytecode_or_the_cache_of_distrusted_ones(tmp_path: Path, is_distrusted: bool) -> None:
     config = parse_config(WITHOUT_ENTRY)

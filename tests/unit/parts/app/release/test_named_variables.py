@@ -67,6 +67,7 @@ async def test_a_failed_migration_ends_with_the_line_and_the_offered_values(
     assert (LINE in line, "{database.url}" in offered, raised.value.message.count(LINE)) == (True, True, 1)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("broken", "error"), [("migrate", MigrationFailed), ("b", ReleaseUnhealthy)])
 async def test_a_failed_step_ends_with_the_remedy_of_a_warning_about_the_load(
     site: Site, broken: str, error: type[Exception]

@@ -21,6 +21,7 @@ def committed_key(setting: str) -> Facts:
     return {"keys": [{"setting": setting, "digests": ["1"], "flaw": "committed", "is_used": True}]}
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("running", "new", "finding"),
     [
@@ -48,7 +49,7 @@ async def test_a_new_finding_stops_a_deploy_before_its_migration(
     assert site.releases == ["b", "b"]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("running", "new"),
     [
@@ -102,6 +103,7 @@ async def test_a_newly_missing_file_is_taken_back_before_customers_get_it(site: 
     assert (site.releases, site.history, site.drained) == (["a", "a"], ["a"], set())
 
 
+@pytest.mark.slow
 async def test_a_file_that_the_running_release_lacks_too_only_warns(site: Site) -> None:
     site.unserved = {"a": ["/site.css?v=1 answers 404", NO_SCRIPT], "b": ["/site.css?v=2 answers 403"]}
     assert (len((await site.deploy("b")).warnings), site.releases) == (1, ["b", "b"])
@@ -123,6 +125,7 @@ async def test_a_deploy_that_is_killed_after_a_switch_does_not_forget_the_missin
         assert site.releases == ["a", "a"]
 
 
+@pytest.mark.slow
 async def test_no_finding_stops_a_rollback(site: Site) -> None:
     await site.deploy("b")
     site.facts_of = {"a": {"is_debug": True}}

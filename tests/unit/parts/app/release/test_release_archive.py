@@ -40,6 +40,7 @@ def test_an_unusable_plan_is_refused(plan: BuildPlan) -> None:
         read_plan(pack(plan))
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("kind", [tarfile.REGTYPE, tarfile.GNUTYPE_LONGNAME])
 def test_a_large_member_is_not_unpacked(kind: bytes) -> None:
     member = tarfile.TarInfo(".flightmode-build.json")

@@ -106,6 +106,7 @@ async def test_all_machines_get_the_newest_python_with_wheels(tmp_path: Path, py
     assert (ams.actions, fra.actions) == (["survey", minor], [minor])
 
 
+@pytest.mark.slow
 async def test_all_take_debians_python_if_one_cannot_download(tmp_path: Path) -> None:
     ams = BuildingHost(11)
     fra = BuildingHost(11, can_download=False)
@@ -113,6 +114,7 @@ async def test_all_take_debians_python_if_one_cannot_download(tmp_path: Path) ->
     assert ams.actions[-1] == fra.actions[-1] == 11
 
 
+@pytest.mark.slow
 async def test_a_running_application_keeps_its_python_without_a_survey(tmp_path: Path) -> None:
     ams = BuildingHost()
     fra = BuildingHost(11, {"live": 11})
@@ -120,6 +122,7 @@ async def test_a_running_application_keeps_its_python_without_a_survey(tmp_path:
     assert ams.actions == fra.actions == [11]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("can_download", "minor"), [(True, 10), (False, 13)])
 async def test_a_new_machine_follows_the_release(tmp_path: Path, can_download: bool, minor: int) -> None:
     ams = BuildingHost(can_download=can_download)
@@ -135,6 +138,7 @@ async def test_a_machine_that_had_to_take_its_own_python_does_not_lead(tmp_path:
     assert ams.actions == fra.actions == [14]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("python", "minor"), [("", 12), ("3.11", 11)])
 async def test_packages_raise_the_python_only_if_the_project_allows(tmp_path: Path, python: str, minor: int) -> None:
     ams, fra = (BuildingHost(11, {"live": 11}, survey=make_survey(unfit=(11,))) for _ in range(2))
@@ -150,6 +154,7 @@ async def test_a_failed_compilation_gets_tools_and_then_a_hint(tmp_path: Path, p
     assert ("fit Python 3.12" in problem) == (package == "fast")
 
 
+@pytest.mark.slow
 async def test_no_hint_names_a_python_that_could_not_be_downloaded(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(can_download=False, failure=NOT_COMPILED) for _ in range(2))
     assert (await build(tmp_path, ams, fra)).endswith(f"{NO_PYTHON} ==3.12.* (its packages)")
@@ -159,6 +164,7 @@ def test_only_a_pin_leads_to_a_very_old_python() -> None:
     assert [make_survey(9).rank_minors(SURVEYED, pinned)[0] for pinned in (["fast"], [])] == [9, 14]
 
 
+@pytest.mark.slow
 async def test_an_old_setup_py_gets_pkg_resources(tmp_path: Path) -> None:
     ams = BuildingHost(failure=f"{NOT_COMPILED}\nNo module named 'pkg_resources'")
     assert not await build(tmp_path, ams, BuildingHost(), "3.13")
@@ -172,6 +178,7 @@ def test_pure_wheels_do_not_vouch_for_a_later_python(day: str, minor: int) -> No
     assert survey.rank_minors(SURVEYED, [])[0] == 14
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("python", "minor"), [("", 11), (">=3.12", 14)])
 async def test_a_source_that_compiles_only_on_debians_python_gets_that(tmp_path: Path, python: str, minor: int) -> None:
     failure = NOT_COMPILED.replace("fast", "plain")
@@ -191,6 +198,7 @@ def test_a_survey_leaves_the_log_of_the_failed_build() -> None:
     assert CONFIG.app.instance.log_file not in source_steps.SurveyWheels("a", plan).render_change(CONFIG)
 
 
+@pytest.mark.slow
 async def test_a_python_that_the_project_no_longer_allows_is_left(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(has={"live": 11}) for _ in range(2))
     assert not await build(tmp_path, ams, fra, ">=3.12")
@@ -204,6 +212,7 @@ async def test_a_machine_that_has_missed_a_deploy_does_not_lead(tmp_path: Path) 
     assert ams.actions == fra.actions == [12]
 
 
+@pytest.mark.slow
 async def test_the_remains_of_a_failed_build_do_not_choose(tmp_path: Path) -> None:
     ams, fra = (BuildingHost(has={"release": 14, "live": 12}, is_half_built=True) for _ in range(2))
     assert not await build(tmp_path, ams, fra)
@@ -242,6 +251,7 @@ def test_uv_surveys_the_rest_if_a_source_does_not_build(tmp_path: Path, capsys: 
     assert [package["name"] for package in json.loads(last)["resolved"][0]["packages"]] == ["fast"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("failure", "actions"), [(NOT_COMPILED, ["tools", "survey", 12]), ("no uv", [13])])
 async def test_the_other_packages_choose_if_one_fails_in_the_survey(
     tmp_path: Path, failure: str, actions: list[int | str]

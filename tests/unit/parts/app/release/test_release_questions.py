@@ -216,6 +216,7 @@ def test_an_address_without_a_port_needs_no_change_of_the_code() -> None:
     assert judge(facts).endswith('[app.environment] PGPORT = "{database.port}"')
 
 
+@pytest.mark.slow
 def test_a_remedy_names_flasks_setting_and_its_file(
     process: LoadedProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -232,6 +233,7 @@ def test_a_remedy_names_flasks_setting_and_its_file(
     assert 'in defaults.py: import os; SQLALCHEMY_DATABASE_URI = os.environ["DATABASE_URL"]' in judge(process.facts)
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("use", "word"),
     [

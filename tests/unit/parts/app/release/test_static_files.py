@@ -180,6 +180,7 @@ def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path)
     assert collected["missing"] == ["/all/", "/away/", "/no/"]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("folder", ["files", "files/folder"])
 def test_a_loop_hides_no_link_from_the_machines_python(tmp_path: Path, folder: str) -> None:
     files = tmp_path / "releases/a/files"

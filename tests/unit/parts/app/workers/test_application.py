@@ -8,6 +8,8 @@ import sys
 from dataclasses import asdict, replace
 from pathlib import Path
 
+import pytest
+
 from flightmode.machine import home_scan
 from flightmode.model.app import app_paths, app_report
 from flightmode.model.app.worker_lease import LeaseMemory, LeaseRow
@@ -65,6 +67,7 @@ def test_a_look_that_fails_is_a_problem_and_follows_no_link(tmp_path: Path) -> N
         exits.unlink()
 
 
+@pytest.mark.slow
 def test_the_scan_s_result_reaches_the_report_while_it_is_recent(tmp_path: Path) -> None:
     machine = FakeRoot(tmp_path)
     home = machine.write("/home/a.jpg", "12345").parent
@@ -88,6 +91,7 @@ def test_a_layer_s_files_are_reported_only_while_its_container_runs(tmp_path: Pa
     assert getattr(machine.watcher.read_report(), "layers", 0) is None
 
 
+@pytest.mark.slow
 async def test_a_worker_runs_only_while_its_lease_lasts(tmp_path: Path) -> None:
     machine = FakeRoot(tmp_path)
     file = LeaseFile(tmp_path / "beat")

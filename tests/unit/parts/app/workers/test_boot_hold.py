@@ -80,6 +80,7 @@ async def test_silent_nodes_hold_nothing_for_long(machine: BootedMachine) -> Non
     assert not machine.hold_file.exists()
 
 
+@pytest.mark.slow
 async def test_a_machine_that_is_behind_waits_through_a_failover_and_a_new_proxy(machine: BootedMachine) -> None:
     hasty = replace(PATIENT, first_answer_s=0.0)
     machine.answers = [404, "newer"]

@@ -43,7 +43,7 @@ async def test_an_error_is_an_answer_but_an_open_port_is_none(web: socket.socket
         assert await is_page_answered(web.getsockname()[1], "a", "/")
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("looks", "edit", "expected_s"),
     [([True], "", [60, 660]), ([True], "start_s = 300", [300]), ([False, True], "", []), ([], "", [])],

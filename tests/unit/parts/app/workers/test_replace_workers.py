@@ -104,6 +104,7 @@ def test_a_worker_waits_for_a_deploy_but_not_for_a_reboot_that_never_comes(
     assert output.split() == [b"waits"] * waits + [b"works"]
 
 
+@pytest.mark.slow
 def test_a_worker_is_paused_before_provision_removes_it(tmp_path: Path) -> None:
     machine = Scratch(tmp_path)
     (tmp_path / "etc/next").mkdir()

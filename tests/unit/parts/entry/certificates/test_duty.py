@@ -136,7 +136,7 @@ async def test_an_authority_that_revokes_everything_gets_four_orders_a_week(worl
     assert "5 certificates a week" in (await world.record()).problem
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_in_a_year_of_troubles_the_site_always_has_a_certificate(seed: int) -> None:
     """`Authority` asserts the limits."""

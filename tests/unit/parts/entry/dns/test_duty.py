@@ -86,6 +86,7 @@ async def test_a_ttl_that_the_provider_rounds_up_is_written_once() -> None:
     assert scene.writes == 2
 
 
+@pytest.mark.slow
 async def test_an_idle_writer_reads_rarely_shows_life_and_repairs_a_manual_change() -> None:
     scene = Scene()
     await scene.rounds(35)

@@ -43,7 +43,7 @@ async def test_a_trial_on_real_knot_reports_the_ttl_and_leaves_nothing(world: Wo
         assert knot.lookup(NAME, "TXT") == ((), None)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["", "keeps both", pytest.param("drops both", marks=pytest.mark.slow)])
 async def test_one_node_adds_two_addresses_and_removes_one_although_a_wildcard_answers(
     fault: str, world: World, tmp_path: Path
@@ -125,6 +125,7 @@ def test_any_node_name_makes_one_valid_label() -> None:
     assert trial_record_name("a." + "b" * 61, ZONE) == f"_flightmode-a_{'b' * 49}.{ZONE}"
 
 
+@pytest.mark.slow
 def test_every_node_has_the_duty_if_there_is_a_provider() -> None:
     def places(toml: str) -> list[DutyPlacement]:
         config = parse_config(toml)

@@ -73,6 +73,7 @@ def entries(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Entries:
     return made
 
 
+@pytest.mark.slow
 async def test_a_node_leaves_only_after_its_customers(toml: Path, entries: Entries) -> None:
     text, world = read_config_text(toml) + ENTRY, entries.world
     replace_file_text(toml, text)

@@ -161,6 +161,7 @@ async def test_the_user_s_drain_is_kept(world: World, app_only: bool) -> None:
     assert [each.app_only for each in world.wishes.drains] == [app_only]
 
 
+@pytest.mark.slow
 async def test_the_only_machine_that_serves_is_left_alone(world: World) -> None:
     world.down = {"fra"}
     with pytest.raises(RequestRefused, match=r"(?s)ams was not changed.*maintenance on"):
@@ -175,6 +176,7 @@ async def test_without_any_application_nothing_is_drained(world: World) -> None:
     assert await world.upgrade() == "upgrade wit, upgrade fra, switch ams, upgrade ams"
 
 
+@pytest.mark.slow
 async def test_a_repeated_upgrade_ends_its_own_drain(world: World) -> None:
     world.fails = "fra"
     with pytest.raises(StepFailed):
@@ -184,6 +186,7 @@ async def test_a_repeated_upgrade_ends_its_own_drain(world: World) -> None:
     assert await world.upgrade() == "undrain fra"
 
 
+@pytest.mark.slow
 async def test_a_repeated_upgrade_keeps_a_drain_that_the_user_has_made_since(world: World) -> None:
     world.fails, world.outdated = "fra", {"fra"}
     with pytest.raises(StepFailed):
@@ -192,6 +195,7 @@ async def test_a_repeated_upgrade_keeps_a_drain_that_the_user_has_made_since(wor
     assert await world.upgrade() == "drain fra, upgrade fra"
 
 
+@pytest.mark.slow
 async def test_the_next_machine_waits_until_the_application_is_back(world: World) -> None:
     world.stays_down = "fra"
     for _ in range(2):
@@ -202,6 +206,7 @@ async def test_the_next_machine_waits_until_the_application_is_back(world: World
     assert (await world.upgrade()).startswith("drain ams")
 
 
+@pytest.mark.slow
 async def test_web_sockets_only_delay_the_upgrade(world: World) -> None:
     world.outdated, world.web_sockets = {"fra"}, 2
     assert await world.upgrade() == "drain fra, upgrade fra, undrain fra"
@@ -288,6 +293,7 @@ async def test_an_update_reports_each_caution_once_also_without_steps(world: Wor
     assert [world.cautions.count(f"{name} needs a restart") for name in ("ams", "fra")] == [1, 1]
 
 
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("meanwhile", "expected"),
     [("", "wait fra, reboot fra"), ("failover", "wait fra, switch fra, reboot fra"), ("loss", "wait fra")],

@@ -193,7 +193,7 @@ def test_a_refusal_is_not_repeated_and_says_why(provider: Cloud) -> None:
     assert (provider.posts, provider.holder) == (1, 1)
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 async def test_a_recipe_runs_as_the_hook(provider: Cloud, tmp_path: Path) -> None:
     secret, machine = tmp_path / "floating", EntryMachine("ams", "ams", (OWN,))
     hook = HookProgram(FloatingSettings(ADDRESS, provider.name, api_url=provider.url), tmp_path, secret)

@@ -54,7 +54,7 @@ def test_no_line_outlives_a_week_even_without_requests(tmp_path: Path) -> None:
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b""]
 
 
-@pytest.mark.slow_but_first
+@pytest.mark.slow
 @pytest.mark.parametrize("is_on", [True, False])
 async def test_old_lines_are_deleted_without_a_request_and_without_a_socket(tmp_path: Path, is_on: bool) -> None:
     write_days(tmp_path, 3)

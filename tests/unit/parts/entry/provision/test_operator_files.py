@@ -152,6 +152,7 @@ def test_logs_says_where_an_entry_s_log_is(site: Path, capsys: pytest.CaptureFix
     assert "choose from: ams, fra" in ran.error["message"]
 
 
+@pytest.mark.slow
 def test_check_warns_of_a_private_authority_and_accepts_an_untested_provider(
     site: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -162,6 +163,7 @@ def test_check_warns_of_a_private_authority_and_accepts_an_untested_provider(
     assert "no public authority has signed" in ran.out
 
 
+@pytest.mark.slow
 def test_nodes_trust_the_old_and_the_new_private_certificate_and_get_no_key(site: Path) -> None:
     path = site.parent / "secrets/entry-certificate"
     (site.parent / "secrets/entry-ca").unlink()

@@ -132,12 +132,14 @@ def test_without_an_incident_the_unknown_is_named(nodes: Nodes, types: Types) ->
     assert types("incident", "--report", "--json").error["code"] == "FM550"
 
 
+@pytest.mark.slow
 def test_no_answer_and_wrong_options_are_errors(nodes: Nodes, types: Types) -> None:
     assert types("incident", "--json").error["code"] == "FM520"
     for words in (("--list", "--last"), ("--list", "--report"), ("x.md",)):
         assert types("incident", *words).status == 64
 
 
+@pytest.mark.slow
 def test_uptime_compares_with_the_users_target(nodes: Nodes, types: Types, toml: Path) -> None:
     nodes.keep(*power_loss())
     (month,) = types("uptime", "--json").json["months"]

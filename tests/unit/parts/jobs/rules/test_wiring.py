@@ -118,6 +118,7 @@ def test_a_copy_of_production_runs_jobs_only_on_request(
     assert flightmode(capsys, *words, "--run-jobs").status == 0
 
 
+@pytest.mark.slow
 def test_the_leader_s_steward_has_the_duty_and_every_steward_alerts(tmp_path: Path) -> None:
     CertificateAuthority.create("main").issue_node("ams", ["10.0.0.1"]).save(tmp_path / "tls", "node")
     (tmp_path / "secrets").mkdir(mode=0o700)
