@@ -204,7 +204,7 @@ def test_redis_refuses_it_although_it_trusts_its_ca(cluster: Cluster, tmp_path: 
         redis.wait(WAIT_S)
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("caller", ["ci", "owner"])
 def test_a_deploy_takes_no_answer_from_postgres_on_the_apis_port(cluster: Cluster, tmp_path: Path, caller: str) -> None:
     secret = parse_ci_secret(cluster.add("github"))

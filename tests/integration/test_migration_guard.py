@@ -181,7 +181,7 @@ async def test_the_server_tells_what_is_incompatible(shop: Shop, statement: str,
     )
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("statement", ["ALTER TABLE hats DROP name", "BEGIN; ALTER TABLE hats DROP name; COMMIT"])
 async def test_a_statement_that_commits_by_itself_is_held_before_it_runs(shop: Shop, statement: str) -> None:
     migration = shop.migrate(statement, driver="psql")

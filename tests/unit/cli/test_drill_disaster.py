@@ -232,7 +232,7 @@ def test_a_wrong_request_touches_nothing(site: Site, words: list[str], error: ty
     assert site.is_untouched
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("facts", ["key AMS\n", "address 10.0.0.2\n", "server postgres\n"])
 def test_one_machine_of_production_keeps_all_from_being_changed(site: Site, facts: str) -> None:
     site.spares[HOSTS[2]].facts = facts
@@ -240,7 +240,7 @@ def test_one_machine_of_production_keeps_all_from_being_changed(site: Site, fact
     assert site.is_untouched
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("flaw", ["restore", "no proof", "unhealthy", "no standby", "database missing"])
 def test_a_copy_with_a_flaw_fails_the_drill_and_is_removed(site: Site, flaw: str) -> None:
     committed = site.spares[HOSTS[0]].committed

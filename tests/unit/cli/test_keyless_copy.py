@@ -68,7 +68,7 @@ def test_it_is_also_found_from_above_by_name_and_without_its_gitignore(
     assert_refused(capsys, "provision", "--config", clone / "flightmode.toml")
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("words", [(), (".",), (".", "--renew"), ("cluster",)])
 def test_init_makes_no_keys_there(clone: Path, capsys: Capsys, words: tuple[str, ...]) -> None:
     assert_refused(capsys, "init", *words)

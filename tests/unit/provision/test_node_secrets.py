@@ -218,7 +218,7 @@ def test_no_edit_of_a_named_file_or_of_its_copy_is_hidden(
     assert list_sent(toml, "users") == [HIRED]
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("name", ["users", "environment"])
 def test_deleting_a_file_brings_no_older_content_back(toml: Path, name: str) -> None:
     write_private(toml.parent / "secrets/users", HIRED)

@@ -117,7 +117,7 @@ async def test_a_newcomer_that_is_lost_too_makes_room_for_the_next(found: Path) 
     assert next_step(found) == "flightmode certs renew"
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lost", ["ams", "wit"])
 async def test_only_the_node_that_was_left_out_may_be_replaced(found: Path, lost: str) -> None:
     """The left-out node may be back by then, and would refuse a new node's certificate."""

@@ -123,7 +123,7 @@ def test_no_flag_stands_for_the_name(
     assert door.knocks == 0
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(("said", "words"), [("shop\n", []), (" shop \n", []), ("", ["--name=shop"])])
 def test_its_name_lets_it_begin(
     said: str,

@@ -161,7 +161,7 @@ async def test_a_restore_does_not_wait_for_the_key_of_the_ca(toml: Path) -> None
     assert list_left_secrets_records(toml)
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("hosts")
 @pytest.mark.parametrize("from_backup", [False, True])
 async def test_the_plan_of_provision_changes_no_file(toml: Path, from_backup: bool) -> None:

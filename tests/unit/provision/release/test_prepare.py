@@ -91,7 +91,7 @@ async def test_a_failed_build_says_why_and_no_step_begins(tmp_path: Path, error:
     assert release_from_source(source()).binaries_for(INTEL, HostRole.DATABASE) is None
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("is_missing", "why"),
     [(True, "could not download Rust.*FLIGHTMODE_RUST_MIRROR.*404"), (False, "does not have the pinned SHA-256")],

@@ -92,7 +92,7 @@ async def test_the_alarm_about_the_previous_release_lasts_until_a_deploy_succeed
     assert (await cluster.read()).return_watch is None
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize(
     ("rollback", "during_flight", "release"),
     [("never", True, "c"), ("in-flight", False, "c"), ("in-flight", True, "b"), ("always", False, "b")],
@@ -406,7 +406,7 @@ def app_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deploy_machines, "choose_record", lambda *facts: choose_record(*facts[:-1], nodes=()))
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.usefixtures("app_machines")
 @pytest.mark.parametrize(
     "lie",
@@ -447,7 +447,6 @@ async def order_rollback_as_owner(cluster: Cluster, *without: str) -> None:
     await cluster.records.update(lambda record: open_order(record, order, Orderer.OWNER))
 
 
-@pytest.mark.slow_but_first
 @pytest.mark.parametrize("release", ["b", "c"])
 @pytest.mark.parametrize("changes", sample_in_core([1, 3, 5, 8, 12, 16, -1], 8))
 async def test_the_owner_s_rollback_gives_up_a_deploy_and_goes_no_further(

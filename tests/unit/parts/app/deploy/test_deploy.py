@@ -75,7 +75,7 @@ async def test_workers_that_crash_late_fail_even_an_interrupted_deploy(
     assert (site.releases, site.drained, site.gaps) == (["a", "a"], set(), 0)
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("crashes_at_once", [False, True])
 async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
     monkeypatch: pytest.MonkeyPatch, crashes_at_once: bool
@@ -104,7 +104,7 @@ async def test_a_continued_deploy_keeps_the_only_release_that_fits_the_schema(
     assert (site.releases, site.history, site.drained) == (["b", "b"], ["a", "b"], set())
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("lives", [4, 7, 8, 9, 10])
 async def test_a_killed_deploy_continues_and_ends_its_drain(site: Site, lives: int) -> None:
     site.lives = lives

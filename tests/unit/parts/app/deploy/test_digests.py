@@ -113,7 +113,7 @@ async def test_no_digest_is_learned_from_an_application_s_machine(site: Site) ->
     assert site.releases == ["b", "b"]
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("change", ["catch-up", "rollback"])
 async def test_a_machine_that_was_left_out_starts_no_other_archive_of_that_name(site: Site, change: str) -> None:
     site.hosts["web"].is_off = True

@@ -127,7 +127,7 @@ def test_a_start_deletes_only_the_layers_that_nobody_uses(tmp_path: Path) -> Non
     assert [*tmp_path.iterdir()] == []
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("text", ['case "$1" in web) exec "$@" ;; esac', 'echo "unknown: $*"'])
 def test_a_command_that_the_entrypoint_swallows_fails(tmp_path: Path, text: str) -> None:
     entrypoint = write_entrypoint(tmp_path, text)
@@ -300,7 +300,7 @@ def test_a_shell_as_the_entrypoint_gets_all_words_and_hides_no_failure() -> None
     assert run(["sh", "-c"], "migrate", "false; true").returncode == 1
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("command", ["false; true", "false | cat"])
 def test_a_failure_inside_a_migration_or_a_build_is_not_hidden(command: str) -> None:
     assert [run([], mode, command).returncode for mode in ("migrate", "build", "command")] == [1, 1, 0]

@@ -129,7 +129,7 @@ def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path)
     assert calls[2].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
 
 
-@pytest.mark.slow
+@pytest.mark.slow_but_first
 @pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
 def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
     tool = sample.partition("-")[0]
