@@ -99,6 +99,7 @@ def list_problems(case: MigrationCase, seen: ObservedDeploy, before: Schema, aft
     pages = [each for each in seen.requests if case.has_pause and each.failure == "HTTP 503"]
     failed = sum(bool(each.failure) for each in seen.requests) - len(pages)
     longest_s = max(each.ended_s - each.began_s for each in seen.requests)
+    is_stopped = any("FM823" in line for _, line in seen.lines)
     problems = {
         "the site has not recovered": not seen.has_recovered,
         "an index is invalid": bool(after.invalid_indexes),
@@ -112,6 +113,7 @@ def list_problems(case: MigrationCase, seen: ObservedDeploy, before: Schema, aft
             "requests have failed": failed > 0,
             f"a request waited over {LONGEST_WAIT_S:g} s": longest_s > LONGEST_WAIT_S,
             "the deploy has failed, but the schema has changed": bool(seen.status) and after != before,
+            "the deploy has failed, but not by its guard": bool(seen.status) and not is_stopped,
             "this deploy must succeed": bool(seen.status) and (case.has_pause or case.is_concurrent),
             "nobody got the maintenance page": case.has_pause and not pages,
         }
