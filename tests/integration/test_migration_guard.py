@@ -346,7 +346,7 @@ async def test_a_guard_that_loses_its_connection_before_the_first_statement_goes
 
 
 @pytest.mark.slow
-async def test_a_migration_may_read_from_a_standby(tmp_path: Path) -> None:
+async def test_a_migration_that_asks_for_a_standby_gets_the_primary(tmp_path: Path) -> None:
     with room("fm-guard-") as base, ExitStack() as stack:
         primary = Server(base, "ams")
         standby = Server(base, "fra")
@@ -362,8 +362,8 @@ async def test_a_migration_may_read_from_a_standby(tmp_path: Path) -> None:
         proxy.proxy.topology(json.dumps({"term": 1, "revision": 2, "primary": "ams", "standbys": standbys}))
         proxy.sample()
         async with open_shop(proxy.port, tmp_path) as shop:
-            only_on_a_standby = "SELECT 1 / pg_is_in_recovery()::int"
-            assert await shop.migrate(only_on_a_standby, driver="psql", PGOPTIONS="-c flightmode.target=standby") == 0
+            only_on_primary = "SELECT 1 / (NOT pg_is_in_recovery())::int"
+            assert await shop.migrate(only_on_primary, driver="psql", PGOPTIONS="-c flightmode.target=standby") == 0
 
 
 @pytest.mark.slow

@@ -32,8 +32,9 @@ END_SESSIONS: Final = f"""SELECT pg_catalog.pg_terminate_backend(pid)
 TAKE_TOKEN: Final = f"SELECT pg_catalog.pg_advisory_lock({_TOKEN}, %s::int)"
 HEARTBEAT: Final = "SELECT"
 ENTER: Final = f"""SELECT pg_catalog.pg_advisory_lock_shared({_SESSION}, ({{key}})::int);
-SELECT pg_catalog.pg_is_in_recovery() OR EXISTS (SELECT {_LOCKS} AND classid = {_TOKEN} AND objid = {{token}})"""
-"""A standby does not see the token, but a session can't write there.  After a promotion, step 3 finds its lock."""
+SELECT EXISTS (SELECT {_LOCKS} AND classid = {_TOKEN} AND objid = {{token}})"""
+ON_PRIMARY: Final = {b"flightmode.target": b"primary", b"flightmode.stale_ok": b"off"}
+"""The startup parameters of each session.  Step 3 would miss one on a standby, which can write after a promotion."""
 
 
 class MigrationFence:

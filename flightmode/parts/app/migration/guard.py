@@ -19,6 +19,7 @@ from flightmode.parts.app.migration.events import (
     GuardSettings,
     MigrationStopped,
 )
+from flightmode.parts.app.migration.fence import ON_PRIMARY
 from flightmode.parts.app.migration.hold import GuardHold
 from flightmode.parts.app.migration.lock_watch import POLL_S, LockWatch
 from flightmode.parts.app.migration.rules import locks, messages
@@ -128,7 +129,7 @@ class MigrationGuard:
             raise self._stop
         await self._wait_for_watch()
         name = f"{self._name}{next(self._numbers)}"
-        parameters = messages.parse_startup(startup) | {b"application_name": name.encode()}
+        parameters = messages.parse_startup(startup) | ON_PRIMARY | {b"application_name": name.encode()}
         # Without its guard, a statement would keep its place in the lock queue, and the customers behind it.
         parameters[b"client_connection_check_interval"] = b"1s"
         fallback = re.escape(self._settings.fallback_option.encode()) + rb"(?!\S)"
