@@ -96,6 +96,7 @@ def test_an_unknown_subject_lists_the_known_ones() -> None:
 
 
 @pytest.mark.parametrize(("keyword", "status"), [pytest.param("test_it", 0, marks=pytest.mark.slow), ("absent", 1)])
+@pytest.mark.slow
 def test_a_subject_may_lack_a_tier_but_not_all_of_them(tmp_path: Path, keyword: str, status: int) -> None:
     file = tmp_path / "test_shop.py"
     file.write_text("def test_it(): pass\n")

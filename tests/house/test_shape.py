@@ -178,6 +178,7 @@ def with_packages(modules: set[str]) -> set[str]:
     return {".".join(names[:end]) for names in parts for end in range(1, len(names) + 1)}
 
 
+@pytest.mark.slow
 def test_every_module_of_the_wheel_is_reached_from_an_entry_point() -> None:
     """Code that only tests use belongs in simulator/, chaos/ or tests/, which users don't get."""
     graph = grimp.build_graph("flightmode", cache_dir=None)

@@ -117,6 +117,7 @@ def test_shellcheck_finds_nothing_in_the_rendered_scripts(scripts: list[str], tm
     assert stale == [], "remove these from FALSE_FINDINGS"
 
 
+@pytest.mark.slow
 def test_each_module_with_shell_has_at_least_half_of_it_rendered(rendered: list[str], scripts: list[str]) -> None:
     """Not all of it: quoting changes some lines, and others depend on a rare state of the host."""
     everything, unread = "\n".join([*rendered, *scripts]), set()

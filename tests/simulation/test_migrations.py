@@ -74,6 +74,7 @@ def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
         (locks, "judge_transaction", ignore_the_budget, deploy_calmly, "beyond the budget"),
     ],
 )
+@pytest.mark.slow
 def test_a_planted_bug_is_found(
     monkeypatch: pytest.MonkeyPatch, owner: object, name: str, bug: Any, story: Story, said: str
 ) -> None:

@@ -29,6 +29,7 @@ def test_a_release_stays_if_the_previous_one_is_no_better(case: Case) -> None:
 
 @pytest.mark.slow_but_first
 @pytest.mark.parametrize("case", QUIET_COLUMNS, ids=lambda case: case.name)
+@pytest.mark.slow
 def test_a_quiet_page_that_the_previous_release_breaks_is_told(case: Case) -> None:
     gone = [outcome for outcome in play(case) if not outcome.has_stayed]
     assert gone

@@ -43,6 +43,7 @@ async def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ArchiveConf
 
 
 @pytest.mark.parametrize("draft", [None, "backup.info.pgbackrest.tmp", "backup.info.copy.0a1b2c3d.tmp"])
+@pytest.mark.slow_but_first
 async def test_an_interrupted_stanza_is_completed(config: ArchiveConfig, draft: str | None) -> None:
     if draft is not None:
         folder = Path(config.place.path) / "backup/main"
