@@ -27,9 +27,8 @@ def test_a_release_stays_if_the_previous_one_is_no_better(case: Case) -> None:
     assert [outcome for outcome in play(case) if not (outcome.had_trial and outcome.has_stayed)] == []
 
 
-@pytest.mark.slow_but_first
-@pytest.mark.parametrize("case", QUIET_COLUMNS, ids=lambda case: case.name)
 @pytest.mark.slow
+@pytest.mark.parametrize("case", QUIET_COLUMNS, ids=lambda case: case.name)
 def test_a_quiet_page_that_the_previous_release_breaks_is_told(case: Case) -> None:
     gone = [outcome for outcome in play(case) if not outcome.has_stayed]
     assert gone
