@@ -41,20 +41,23 @@ class MigrationFence:
     """One guard's locks.  The run lock and the token belong to the connection that watches the server."""
 
     def __init__(self) -> None:
-        self.is_open = False
-        """Whether this guard has taken its token."""
         self.is_waiting = False
         """Whether another guard had the run lock at the last try."""
         self._holder: AsyncConnection[Any] | None = None
         self._entry = ""
         self._is_used = False
 
+    @property
+    def is_open(self) -> bool:
+        """Whether this guard has taken its token."""
+        return self._holder is not None
+
     async def maintain(self, connection: AsyncConnection[Any]) -> None:
         """Keep the locks, or try to take them.  Raises psycopg.Error."""
         if connection is self._holder:
             await connection.execute(HEARTBEAT)
         elif not self._is_used:
-            self.is_open = False
+            self._holder = None
             await self._take_locks(connection)
 
     def admit_session(self) -> str:
@@ -85,4 +88,3 @@ class MigrationFence:
         await connection.execute(TAKE_TOKEN, [token])
         self._holder = connection
         self._entry = ENTER.format(key=row[0], token=token)
-        self.is_open = True
