@@ -36,6 +36,7 @@ class Conductor:
         links = {machine.name: _Link(world, self, machine) for machine in world.machines if not machine.is_gone}
         self._machines = _Machines(world, links)
         self.token = self._machines.token
+        self._is_continued = bool(world.conductors)
         self.task = asyncio.create_task(self._deploy())
 
     def kill(self) -> None:
@@ -45,10 +46,13 @@ class Conductor:
 
     async def _deploy(self) -> None:
         progress = DeployProgress(has_copied_static_files=True)
-        rollout = _Rollout(self._machines, cast(DeployTraffic, _Traffic()), progress=progress)
+        rollout = _Rollout(
+            self._machines, cast(DeployTraffic, _Traffic()), progress=progress, _is_continued=self._is_continued
+        )
+        left_out = tuple(machine.name for machine in self._world.machines if machine.name not in self._machines.links)
         try:
             async with self._machines.hold_lock("the cluster"):
-                await rollout.roll_out("b", DeployInputs(migrates=True, pauses=self._world.pauses))
+                await rollout.roll_out("b", DeployInputs(migrates=True, left_out=left_out, pauses=self._world.pauses))
         finally:
             self.ended_s = min(self.ended_s, now_s())
             for machine in self._world.machines:
@@ -118,3 +122,6 @@ class _Traffic:
 
     async def undrain_machine(self, name: str, **_: bool) -> None:
         """Nor does its end."""
+
+    async def drain_skipped_machine(self, name: str) -> None:
+        """A machine that is left out gets no customers here."""

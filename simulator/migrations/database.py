@@ -12,7 +12,7 @@ from typing import Final, cast
 import psycopg
 
 from flightmode.parts.app.migration import fence
-from flightmode.parts.app.migration.rules import messages, schema
+from flightmode.parts.app.migration.rules import messages, repeat, schema
 from flightmode.parts.app.migration.rules.locks import LockWait
 from flightmode.parts.app.migration.rules.messages import Message
 from flightmode.parts.app.migration.session import Peer
@@ -23,7 +23,8 @@ _NOTICES_LOSS_S: Final = 6.0
 """TCP's keepalive and `client_connection_check_interval` end the statement of a lost client after this time."""
 _TABLE_OID: Final = 16384
 COUNT_COMMITS: Final = "SELECT count(*) FROM migrations"
-"""How a tool learns which transactions are still due."""
+"""How a tool learns which migrations are still due."""
+WRITE_HISTORY: Final = 'INSERT INTO "django_migrations" DEFAULT VALUES'
 
 
 def now_s() -> float:
@@ -116,12 +117,13 @@ class MigrationDatabase:
     """Readers share the table.  A migration wants it alone, and new readers queue behind that wish."""
 
     def __init__(self, on_incompatible_commit: Callable[[], None]) -> None:
-        self.work_s = dict[str, float]()
+        self.work_s = {WRITE_HISTORY: 0.0}
         """How long each statement takes, once it has its lock."""
         self.columns = {f"old{number}" for number in range(3)}
         self.commits = 0
+        """The number of history rows."""
         self.applied = list[str]()
-        """The statements of all committed transactions."""
+        """The other statements of all committed transactions."""
         self.run_lock: WatchConnection | None = None
         self.session_locks = set[asyncio.Task[None]]()
         self.readers = dict[int, bool]()
@@ -198,6 +200,8 @@ class MigrationDatabase:
         status = messages.IDLE
         columns = set(self.columns)
         statements = list[str]()
+        is_read_only_by_default = False
+        is_read_only = False
         backend = asyncio.current_task()
         assert backend is not None
         try:
@@ -208,6 +212,8 @@ class MigrationDatabase:
                 await asyncio.sleep(0.002)
                 await network.is_running.wait()
                 await self.is_up.wait()
+                if status == messages.IDLE:
+                    is_read_only = is_read_only_by_default
                 match text := message.read_string():
                     case "BEGIN" | "COMMIT" | "ROLLBACK":
                         if text == "COMMIT":
@@ -215,7 +221,7 @@ class MigrationDatabase:
                         statements = []
                         self._unlock(name)
                         columns = set(self.columns)
-                        status = b"T" if text == "BEGIN" else messages.IDLE
+                        status = messages.IN_BLOCK if text == "BEGIN" else messages.IDLE
                         peer.send(Message(messages.COMPLETE, f"{text}\0".encode()))
                     case schema.ALL_TABLES | schema.LOCKED_TABLES:
                         rows = [[column, 25, -1, False, False] for column in sorted(columns)]
@@ -227,10 +233,23 @@ class MigrationDatabase:
                         self.session_locks.add(backend)
                         is_held = self.run_lock is not None and self.run_lock.token == int(token[1])
                         peer.send(Message(messages.ROW, bytes(6) + (b"t" if is_held else b"f")))
+                    case repeat.MAKE_READ_ONLY | repeat.END_READ_ONLY:
+                        is_read_only_by_default = text == repeat.MAKE_READ_ONLY
+                        value = "on" if is_read_only_by_default else "off"
+                        peer.send(Message(messages.PARAMETER, f"{repeat.READ_ONLY}\0{value}\0".encode()))
+                    case repeat.ALLOW_WRITES:
+                        is_read_only = False
+                    case repeat.HAS_WRITTEN:
+                        peer.send(Message(messages.ROW, bytes(6) + (b"t" if statements else b"f")))
+                    case _ if text in self.work_s and is_read_only:
+                        peer.send(Message(messages.ERROR, f"C{repeat.READ_ONLY_ERROR}\0\0".encode()))
                     case _ if text in self.work_s:
-                        statements.append(text)
                         response = await self._execute(peer, name, text, columns)
-                        status = messages.FAILED if response.kind == messages.ERROR else status
+                        if status != messages.IDLE:
+                            statements.append(text)
+                            status = messages.FAILED if response.kind == messages.ERROR else status
+                        elif response.kind != messages.ERROR:
+                            self._commit(self.columns, [text])
                         peer.send(response)
         finally:
             self._unlock(name)
@@ -288,5 +307,5 @@ class MigrationDatabase:
         if columns != self.columns:
             self._on_incompatible_commit()
         self.columns = columns
-        self.commits += 1
-        self.applied += statements
+        self.commits += statements.count(WRITE_HISTORY)
+        self.applied += (statement for statement in statements if statement != WRITE_HISTORY)

@@ -15,7 +15,7 @@ from flightmode.parts.app.migration.rules.messages import Message
 from flightmode.parts.app.migration.session import Peer
 from simulator.migrations.database import COUNT_COMMITS, MigrationDatabase, Network, WatchConnection, connect_peers
 
-Transactions = Sequence[Sequence[str]]
+Migrations = Sequence[Sequence[str]]
 
 
 @dataclass(slots=True)
@@ -68,14 +68,14 @@ class SimulatedGuard(MigrationGuard):
         self._hold = _Hold(settings, files)
         self._watch = _Watch(database, network)
 
-    async def migrate(self, transactions: Transactions) -> str:
+    async def migrate(self, migrations: Migrations) -> str:
         """Return the output of a failed run, or an empty text if all have committed."""
         client, relay = connect_peers()
 
         async def run_relayed_tool() -> int:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._serve(relay.reader, relay.writer))
-                return int(not await _run_tool(client, transactions))
+                return int(not await _run_tool(client, migrations))
 
         status = await self._run_watched(run_relayed_tool())
         if self._stop is not None:
@@ -86,13 +86,13 @@ class SimulatedGuard(MigrationGuard):
         return self._database.connect(self._network)
 
 
-async def _run_tool(server: Peer, transactions: Transactions) -> bool:
-    """Send each transaction that is still due, as a migration tool does.  Returns False at the first error."""
+async def _run_tool(server: Peer, migrations: Migrations) -> bool:
+    """Send each migration that is still due, as a migration tool does.  Returns False at the first error."""
     startup = messages.build_startup(Message(b"", bytes(4)), {b"user": b"app", b"application_name": b"tool"})
     with closing(server.writer), suppress(EOFError):
         await _ask(server, startup)
-        for transaction in transactions[int(await _ask(server, messages.build_query(COUNT_COMMITS))) :]:
-            for statement in ("BEGIN", *transaction, "COMMIT"):
+        for migration in migrations[int(await _ask(server, messages.build_query(COUNT_COMMITS))) :]:
+            for statement in migration:
                 await _ask(server, messages.build_query(statement))
         return True
     return False

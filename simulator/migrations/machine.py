@@ -10,14 +10,14 @@ from flightmode.parts.app.deploy.migration_steps import ChangeHold, GrantHold, M
 from flightmode.parts.app.deploy.steps import Switch
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.lock_scripts import BUSY
-from flightmode.parts.app.machines.state import DeployMachineState
+from flightmode.parts.app.machines.state import BEGUN, DeployMachineState
 from flightmode.parts.app.workers.steps import PauseWorkers, ResumeWorkers
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.remote.port import RemoteCommandResult
 from simulator.migrations.database import Network, now_s
 from simulator.migrations.guard import GuardFiles
 
-RunMigration = Callable[[Network, GuardFiles], Awaitable[str]]
+RunMigration = Callable[[Network, GuardFiles, Migrate], Awaitable[str]]
 
 
 @dataclass(slots=True)
@@ -115,7 +115,8 @@ class MigrationMachine:
 
     async def _migrate(self, step: Migrate) -> RemoteCommandResult:
         files = self.files[step.guard]
-        if failure := await self._run_migration(self.network, files):
+        self.state = replace(self.state, migrated=step.attempt + BEGUN)
+        if failure := await self._run_migration(self.network, files, step):
             return RemoteCommandResult(1, failure, "")
         if step.is_paused or '{"kind": "incompatible"' in files.events:
             self.state = replace(self.state, incompatible=step.attempt)

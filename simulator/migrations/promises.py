@@ -80,7 +80,7 @@ def _check_commit(world: MigrationWorld) -> Iterator[str]:
         return
     if not world.was_commit_held:
         yield "an incompatible change was committed outside a hold"
-    is_complete = world.database.commits == len(world.transactions)
+    is_complete = world.database.commits == len(world.migrations)
     after_s = (visit.admitted_s - world.incompatible_s for visit in world.visits if visit.release == "a")
     if is_complete and any(each > 0 for each in after_s):
         yield "the old release has got a request on the new schema"

@@ -68,6 +68,20 @@ async def lose_machine_after_commit(world: MigrationWorld) -> None:
     machine.lose_power()
 
 
+async def lose_machine_between_batches(world: MigrationWorld) -> None:
+    """A migration that is not atomic has committed a part.  Its machine reboots, or never returns."""
+    while not any("batch" in statement for statement in world.database.applied):  # noqa: ASYNC110 - it may never come
+        await asyncio.sleep(0.2)
+    world.faults.add("loss")
+    machine = world.machines[0]
+    world.troubled.add(machine.name)
+    machine.is_cut = True
+    machine.is_gone = world.random.random() < 0.5
+    machine.lose_power()
+    await asyncio.sleep(world.random.uniform(1, 40))
+    machine.is_cut = machine.is_gone
+
+
 async def pause_migrating_machine(world: MigrationWorld) -> None:
     """The deploy gives it up.  Later it goes on with its migration, in the middle of any statement."""
     await _wait_for_moment(world, "pause")
@@ -110,6 +124,7 @@ STORIES: Final[tuple[Story, ...]] = (
     kill_conductor,
     fail_over,
     lose_machine_after_commit,
+    lose_machine_between_batches,
     pause_migrating_machine,
     mix_faults,
 )

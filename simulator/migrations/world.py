@@ -9,9 +9,10 @@ from typing import Final
 from flightmode.config import parse_config
 from flightmode.errors import FlightmodeError
 from flightmode.model.app.deploy_record import DeployRecord
+from flightmode.parts.app.deploy.migration_steps import Migrate
 from flightmode.parts.app.migration.events import GuardSettings
 from simulator.migrations.conductor import Conductor
-from simulator.migrations.database import MigrationDatabase, Network, now_s
+from simulator.migrations.database import WRITE_HISTORY, MigrationDatabase, Network, now_s
 from simulator.migrations.guard import GuardFiles, SimulatedGuard
 from simulator.migrations.machine import MigrationMachine
 
@@ -60,7 +61,7 @@ class MigrationWorld:
         self.pauses = random.random() < 0.1
         self.slow_share = random.choice((0.0, 0.0, 0.1))
         """Of the requests, those that run for seconds before their query."""
-        self.transactions = [self._write_transaction(number) for number in range(random.randint(1, 3))]
+        self.migrations = [self._write_migration(number) for number in range(random.randint(1, 3))]
         self.record = DeployRecord(history=("a",), target="b", attempt="b.1")
         self.conductors: list[Conductor] = []
         self.visits: list[Visit] = []
@@ -78,7 +79,8 @@ class MigrationWorld:
         """Whether the old release no longer fits it.  A complete migration in a pause counts as such."""
         return self.incompatible_s < math.inf or any(machine.state.incompatible for machine in self.machines)
 
-    def _write_transaction(self, number: int) -> list[str]:
+    def _write_migration(self, number: int) -> list[str]:
+        """Most are one transaction.  The others change rows, and commit that before their history row."""
         random = self.random
         kinds = {
             f"ALTER TABLE orders ADD new{number} text": random.choice((0.01, 0.01, 0.01, 1.0, 8.0)),
@@ -86,7 +88,12 @@ class MigrationWorld:
             f"UPDATE archive SET part = {number}": random.choice((0.1, 0.1, 1.0, 5.0, 25.0)),
         }
         self.database.work_s |= kinds
-        return random.sample(list(kinds), random.randint(1, 2))
+        if random.random() < 0.2:
+            batches = {f"UPDATE archive SET part = {number} WHERE batch = {batch}": 2.0 for batch in range(3)}
+            self.database.work_s |= batches
+            begin, commit = random.choice((([], []), (["BEGIN"], ["COMMIT"])))
+            return [*(statement for batch in batches for statement in (*begin, batch, *commit)), WRITE_HISTORY]
+        return ["BEGIN", *random.sample(list(kinds), random.randint(1, 2)), WRITE_HISTORY, "COMMIT"]
 
     def choose_delay_s(self, machine: MigrationMachine) -> float:
         is_late = machine.name in self.late_s and self.random.random() < 0.2
@@ -107,10 +114,10 @@ class MigrationWorld:
         for task in load:
             task.cancel()
 
-    async def _run_migration(self, network: Network, files: GuardFiles) -> str:
+    async def _run_migration(self, network: Network, files: GuardFiles, step: Migrate) -> str:
         await asyncio.sleep(self.random.uniform(0.1, 1))
-        settings = GuardSettings("", 0, self.config.app.lock_timeout_s, "", True, "", "", self.pauses)
-        return await SimulatedGuard(self.database, network, files, settings).migrate(self.transactions)
+        settings = GuardSettings("", 0, self.config.app.lock_timeout_s, "", True, "", "", self.pauses, step.is_repeat)
+        return await SimulatedGuard(self.database, network, files, settings).migrate(self.migrations)
 
     def _note_incompatible_commit(self) -> None:
         if self.incompatible_s == math.inf:

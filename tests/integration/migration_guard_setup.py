@@ -3,17 +3,19 @@
 import asyncio
 import os
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
-from bench.harness.postgres_servers import BIN, HOST
+from bench.harness.postgres_servers import BIN, HOST, Server
 from flightmode.parts.app.migration.events import EventKind, GuardSettings, MigrationEvent, parse_event
 from flightmode.parts.app.migration.guard import MigrationGuard
+from tests.integration.proxy.in_process import in_process
+from tests.integration.server_dirs import room
 from tests.wait import until
 
 _PSYCOPG = """
@@ -84,6 +86,8 @@ class Shop:
         driver: str = "psycopg",
         budget_s: float = 60.0,
         is_paused: bool = False,
+        is_repeat: bool = False,
+        pool_size: int = 20,
         **variables: str,
     ) -> asyncio.Task[int]:
         """Start a migration.  The default budget is long, so that a busy machine stops none."""
@@ -91,11 +95,13 @@ class Shop:
         for file in files:
             file.write_text("")
         events, grant = map(str, files)
-        settings = GuardSettings(HOST, self.port, budget_s, "-c lock_timeout=1", True, events, grant, is_paused)
-        environment = os.environ | {"DATABASE_URL": self.url, "PGOPTIONS": "-c lock_timeout=1"} | variables
-        self.migrations.append(
-            asyncio.create_task(MigrationGuard(settings, environment).run([*DRIVERS[driver], *statements]))
+        fallback = "-c lock_timeout=1" + (" -c default_transaction_read_only=on" if is_repeat else "")
+        settings = GuardSettings(
+            HOST, self.port, budget_s, fallback, True, events, grant, is_paused, is_repeat, pool_size
         )
+        environment = os.environ | {"DATABASE_URL": self.url, "PGOPTIONS": fallback} | variables
+        command = [sys.executable, "-m", "django"] if driver == "django" else DRIVERS[driver]
+        self.migrations.append(asyncio.create_task(MigrationGuard(settings, environment).run([*command, *statements])))
         return self.migrations[-1]
 
     def read_events(self) -> list[MigrationEvent]:
@@ -121,6 +127,17 @@ class Shop:
         """Wait until the migration's row in pg_stat_activity meets this condition."""
         question = f"SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'migration %' AND {condition}"
         await until(lambda: self.ask(question), f"the migration has {condition}")
+
+
+@contextmanager
+def start_proxy() -> Iterator[int]:
+    """Start a server and its proxy, and return the proxy's port."""
+    with room("fm-guard-") as base, ExitStack() as stack:
+        server = Server(base, "ams", method="trust")
+        server.create()
+        stack.callback(server.kill)
+        server.start()
+        yield stack.enter_context(in_process(server.port)).port
 
 
 @asynccontextmanager

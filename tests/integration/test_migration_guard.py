@@ -11,7 +11,7 @@ import pytest
 from bench.harness.postgres_servers import HOST, Server
 from flightmode.parts.app.migration import fence, guard
 from flightmode.parts.app.migration.events import ABANDONED, REFUSAL, find_stop
-from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop
+from tests.integration.migration_guard_setup import DRIVERS, Shop, open_shop, start_proxy
 from tests.integration.proxy.in_process import in_process
 from tests.integration.server_dirs import room
 from tests.wait import until
@@ -25,12 +25,8 @@ RAISE_PRICES = "UPDATE hats SET price = price * 100"
 
 @pytest.fixture(scope="module")
 def port() -> Iterator[int]:
-    with room("fm-guard-") as base, ExitStack() as stack:
-        server = Server(base, "ams", method="trust")
-        server.create()
-        stack.callback(server.kill)
-        server.start()
-        yield stack.enter_context(in_process(server.port)).port
+    with start_proxy() as started:
+        yield started
 
 
 @pytest.fixture
@@ -270,6 +266,14 @@ async def test_a_function_that_drops_a_column_is_held_at_the_commit(shop: Shop) 
 async def test_a_migration_that_the_guard_cannot_relay_is_named(shop: Shop) -> None:
     await shop.migrate("SELECT 1", driver="psql", PGSSLMODE="require")
     assert "insists on TLS" in shop.read_events()[0].text
+
+
+@pytest.mark.slow
+async def test_the_guard_pins_no_connection_of_a_tiny_pool(shop: Shop) -> None:
+    has_no_pin = "SELECT 1 / (count(*) = 0)::int FROM pg_locks WHERE locktype = 'advisory'"
+    await until(lambda: shop.ask("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"), "none is left", equals=0)
+    assert await shop.migrate(has_no_pin, driver="psql", pool_size=3) == 0
+    assert "pool_size" in shop.read_events()[0].text
 
 
 @pytest.mark.slow

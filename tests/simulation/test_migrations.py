@@ -4,13 +4,14 @@ from typing import Any
 
 import pytest
 
-from flightmode.parts.app.deploy import guarded_migration
+from flightmode.parts.app.deploy import guarded_migration, rollout
 from flightmode.parts.app.deploy.guarded_migration import DeployHold, GuardedMigration
 from flightmode.parts.app.deploy.rules import next_step
 from flightmode.parts.app.deploy.rules.next_step import DeployStep, _next_switch_step
 from flightmode.parts.app.migration.events import MigrationEvent
 from flightmode.parts.app.migration.rules import locks
 from flightmode.parts.app.migration.rules.locks import TransactionState, Verdict, judge_transaction
+from flightmode.parts.app.migration.rules.repeat import RepeatRestriction
 from flightmode.parts.app.migration.session import MigrationSession
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.parts.entry.haproxy.request_hold import choose_kind
@@ -18,10 +19,12 @@ from simulator.migrations.stories import (
     STORIES,
     Story,
     deploy_calmly,
+    fail_over,
     forge_events,
     kill_conductor,
     lose_machine,
     lose_machine_after_commit,
+    lose_machine_between_batches,
     pause_migrating_machine,
     play_story,
 )
@@ -70,6 +73,15 @@ def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
         (request_hold, "choose_kind", end_when_overdue, deploy_calmly, "a request on the new schema"),
         (GuardedMigration, "_record_hold", do_nothing, lose_machine_after_commit, "has delayed the switch"),
         (MigrationSession, "_enter_fence", do_nothing, pause_migrating_machine, "committed twice"),
+        (RepeatRestriction, "choose_setting", lambda *_: "", fail_over, "committed twice"),
+        (MigrationSession, "_check_restriction", do_nothing, fail_over, "committed twice"),
+        (
+            rollout,
+            "has_migration_begun",
+            lambda *_, **__: False,
+            lose_machine_between_batches,
+            "committed twice",
+        ),
         (locks, "GIVE_WAY_S", 1.5, deploy_calmly, "behind a waiting migration"),
         (locks, "judge_transaction", ignore_the_budget, deploy_calmly, "beyond the budget"),
     ],

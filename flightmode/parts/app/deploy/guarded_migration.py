@@ -45,7 +45,7 @@ def _now_s() -> float:
 
 
 def is_abandoned(problem: Problem | None) -> bool:
-    """Whether the migration has failed because its machine was silent, or the database has failed over."""
+    """Whether the migration has failed because its machine was silent, or the primary has changed."""
     return problem is not None and f"{STOPPED}{ABANDONED}" in problem.text
 
 
@@ -179,15 +179,15 @@ class GuardedMigration:
         self._received_lines = ""
         """The complete lines of the events file so far.  They are ASCII."""
         self._holds = 0
-        self._is_repeated = machines.record.may_be_incompatible
+        self._may_have_committed = machines.record.may_be_incompatible
         """Whether an interrupted run may have committed an incompatible change."""
         self.incompatible = ""
         """The incompatible changes that it is known to have committed."""
 
-    async def run(self, release: str) -> Problem | None:
+    async def run(self, release: str, *, is_repeat: bool) -> Problem | None:
         """Return the migration's problem.  After an incompatible change, the hold is left to the caller."""
         machines = self._machines
-        step = Migrate(release, machines.record.attempt, self._guard, is_paused=self._hold.is_pause)
+        step = Migrate(release, machines.record.attempt, self._guard, self._hold.is_pause, is_repeat)
         migration = asyncio.create_task(machines.run_step(self._name, step))
         try:
             while (text := await self._read_events(migration)) is not None:
@@ -213,7 +213,7 @@ class GuardedMigration:
 
     async def _release_hold(self, *, resumes_workers: bool = False) -> None:
         """End the hold, unless a committed change may need it.  A pause lasts until the switch."""
-        if self.incompatible or self._is_repeated:
+        if self.incompatible or self._may_have_committed:
             return
         if not self._hold.is_pause:
             await self._hold.end(resumes_workers=resumes_workers)
@@ -259,7 +259,7 @@ class GuardedMigration:
                     machines.report(Caution(f"{text} Requests can wait only with `entry.overload_protection`."))
             case EventKind.NEWS:
                 machines.report(event.text)
-            case EventKind.CAUTION if not self._hold.is_pause:
+            case EventKind.CAUTION:
                 machines.report(Caution(f"{self._name}: {event.text}."))
 
     async def _hold_for(self, event: MigrationEvent) -> int:

@@ -8,12 +8,13 @@ from pydantic import Field
 
 from flightmode.config import Config
 from flightmode.config.derived.derive_entry_site import site_of
+from flightmode.config.rules.database_owner_rules import database_owner
 from flightmode.model.app.app_paths import AppInstance
 from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.disk_scripts import write_atomically
-from flightmode.parts.app.machines.sandbox import render_lock_timeout, render_migration_limits, run_in_sandbox
-from flightmode.parts.app.machines.state import UNFINISHED
+from flightmode.parts.app.machines.sandbox import render_fallback_options, render_migration_limits, run_in_sandbox
+from flightmode.parts.app.machines.state import BEGUN, UNFINISHED
 from flightmode.parts.app.machines.steps import ConcurrentStep, LockedStep, Release
 from flightmode.parts.app.migration import read_events
 from flightmode.parts.app.migration.events import EventKind, GuardSettings
@@ -40,9 +41,13 @@ class Migrate(LockedStep):
     """Empty if the migration needs no guard, because there are no customers."""
     is_paused: bool = False
     """Whether the user has declared a pause.  Then no lock has a time limit, and all machines switch at once."""
+    is_repeat: bool = False
+    """Whether an earlier run for this attempt was interrupted."""
 
     def render_change(self, config: Config) -> str:
-        return run_migration(config, self.release, self.attempt, self.guard, is_paused=self.is_paused)
+        return run_migration(
+            config, self.release, self.attempt, self.guard, is_paused=self.is_paused, is_repeat=self.is_repeat
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +106,9 @@ def can_hold(config: Config) -> bool:
     return site is not None and site.has_scheduler
 
 
-def run_migration(config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False) -> str:
+def run_migration(
+    config: Config, release: str, attempt: str, guard: str = "", *, is_paused: bool = False, is_repeat: bool = False
+) -> str:
     """Run `app.migrate`, and leave the markers that say so."""
     at = config.app.instance
     migrate = config.app.migrate
@@ -112,7 +119,7 @@ exec {wrap_command(migrate)}""")
     print_events = []
     has_changed = "false"
     if guard:
-        settings = _build_guard_settings(config, guard, is_paused=is_paused)
+        settings = _build_guard_settings(config, guard, is_paused=is_paused, is_repeat=is_repeat)
         start = ["-I", "-m", "flightmode.daemon.migration_guard", json.dumps(asdict(settings))]
         command = sh(t"exec {RELEASE_PYTHON:raw} {start} /bin/sh -c {command}")
         properties.append(f"ReadWritePaths={settings.events_file}")
@@ -120,12 +127,13 @@ exec {wrap_command(migrate)}""")
             f"rm -f {_name_file(at, '*', '*')}",
             sh(t"install -m 600 -o {at.user} -g {at.user} /dev/null {settings.events_file}"),
             sh(t": > {settings.grant_file}"),
+            write_atomically(at, at.migrated_marker, attempt + BEGUN),
         ]
         if settings.can_hold:
             has_changed = sh(t"grep -q {_INCOMPATIBLE_EVENT} {settings.events_file}")
         # This comes last, because it fails if the deploy's connection has closed.
         print_events = [sh(t"head -c 65536 {settings.events_file}")]
-    script = f"{render_migration_limits(config, limits_locks=not is_paused)}\n{command}"
+    script = f"{render_migration_limits(config, is_paused=is_paused, is_repeat=is_repeat)}\n{command}"
     mark_as_unfinished = f"if {has_changed}; then\n{write_atomically(at, at.incompatible_marker, UNFINISHED)}\nfi"
     run = run_in_sandbox(config, at.migrate_unit, release, script, properties, mark_as_unfinished if guard else ":")
     is_unfinished = sh(t"grep -qsx {UNFINISHED} {at.incompatible_marker}")
@@ -135,18 +143,28 @@ exec {wrap_command(migrate)}""")
     return "\n".join((*before, run, mark_as_incompatible, mark_as_migrated, *print_events))
 
 
-def _build_guard_settings(config: Config, guard: str, *, is_paused: bool) -> GuardSettings:
+def _build_guard_settings(config: Config, guard: str, *, is_paused: bool, is_repeat: bool) -> GuardSettings:
     at = config.app.instance
     return GuardSettings(
         proxy_host=proxy_host(config),
         proxy_port=config.proxy.port,
         budget_s=config.app.lock_timeout_s,
-        fallback_option=render_lock_timeout(config),
+        fallback_option=render_fallback_options(config, is_paused=is_paused, is_repeat=is_repeat),
         can_hold=is_paused or can_hold(config),
         events_file=_name_file(at, guard, "events"),
         grant_file=_name_file(at, guard, "grant"),
         is_paused=is_paused,
+        is_repeat=is_repeat,
+        pool_size=_find_pool_size(config),
     )
+
+
+def _find_pool_size(config: Config) -> int:
+    proxy = config.proxy
+    database = config.app.database
+    overrides = (proxy.users.get(database_owner(config, database)), proxy.databases.get(database))
+    size = next((each.pool_size for each in overrides if each and each.pool_size), proxy.pool_size)
+    return size // proxy.shards
 
 
 def _name_file(at: AppInstance, guard: str, kind: str) -> str:

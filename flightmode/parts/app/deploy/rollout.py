@@ -23,6 +23,7 @@ from flightmode.parts.app.deploy.rules.next_step import (
     DeployStepKind,
     begin_deploy,
     end_deploy,
+    has_migration_begun,
     is_schema_incompatible,
     is_unstarted,
     next_step,
@@ -87,6 +88,8 @@ class DeployRollout:
     """None in a rollback or a catch-up, which no finding may delay."""
     _crash_findings: Sequence[ReleaseFinding] = ()
     _hold: DeployHold = field(init=False)
+    _is_continued: bool = False
+    """Whether an earlier run has begun this change."""
     _incompatible: str = ""
     """The incompatible changes that this run's migration has committed."""
 
@@ -129,18 +132,21 @@ class DeployRollout:
     async def _run_steps(self, inputs: DeployInputs) -> None:
         machines = self.machines
         while True:
-            step = next_step(machines.record, machines.present, inputs, self.progress)
+            step = self._choose_step(inputs)
             if step.kind is DeployStepKind.END:
                 return
-            problems = await self._run_step(step)
+            problems = await self._run_step(step, inputs)
             if step.kind in _CHECK_ALL_UNITS and is_schema_incompatible(machines.record, machines.present):
                 problems = await self._mark_serving(problems)
             self._remember(step, problems)
             # Requests are waiting for the switch, which a lost machine must not delay.
-            if step.kind is DeployStepKind.MIGRATE and is_schema_incompatible(machines.record, machines.present):
+            if step.kind is DeployStepKind.MIGRATE and self._choose_step(inputs).kind is DeployStepKind.SWITCH_ALL:
                 continue
             if problems or step.kind in (*_CHANGE_A_MACHINE, *_WAIT):
                 await machines.read_state()
+
+    def _choose_step(self, inputs: DeployInputs) -> DeployStep:
+        return next_step(self.machines.record, self.machines.present, inputs, self.progress)
 
     async def _mark_serving(self, problems: Problems) -> Problems:
         """Turn the problem of each machine whose web server is healthy into a `ServingProblem`."""
@@ -149,7 +155,7 @@ class DeployRollout:
         down = await try_on_each(tuple(problems), lambda name: machines.run_checked_step(name, check))
         return {name: problem if name in down else ServingProblem(problem.text) for name, problem in problems.items()}
 
-    async def _run_step(self, step: DeployStep) -> Problems:
+    async def _run_step(self, step: DeployStep, inputs: DeployInputs) -> Problems:
         """Carry out one step.  The cases are in the order of a deploy."""
         names = step.machines
         release = step.release
@@ -162,7 +168,11 @@ class DeployRollout:
             case DeployStepKind.CHECK_RELEASE:
                 return await self._check_release(names, release)
             case DeployStepKind.MIGRATE:
-                return await try_on_each(names, lambda name: self._migrate(name, release))
+                machines = self.machines
+                is_repeat = has_migration_begun(
+                    machines.record, machines.present, inputs, is_continued=self._is_continued
+                )
+                return await try_on_each(names, lambda name: self._migrate(name, release, is_repeat=is_repeat))
             case DeployStepKind.SWITCH_ALL:
                 return await self._switch_all(names, release)
             case DeployStepKind.CHECK_HEALTH:
@@ -204,8 +214,8 @@ class DeployRollout:
             await self._open_builder(release, digest)
         await forget_builds(machines, release, other_builds)
         begun = begin_deploy(record, release, is_rollback=is_rollback)
-        is_continued = begun == record
-        await machines.save_record(begun, begins_change=not (is_continued or is_catch_up))
+        self._is_continued = begun == record
+        await machines.save_record(begun, begins_change=not (self._is_continued or is_catch_up))
 
     async def _open_builder(self, release: str, digest: str = "") -> ReleaseBuilder:
         """Return the builder.  The first call may have to fetch the archive, and raises DeployUnfinished."""
@@ -311,7 +321,7 @@ class DeployRollout:
         problem = await self._gate.judge_settings(findings)
         return {names[0]: problem} if problem else {}
 
-    async def _migrate(self, name: str, release: str) -> Problem | None:
+    async def _migrate(self, name: str, release: str, *, is_repeat: bool) -> Problem | None:
         machines = self.machines
         is_paused = self._hold.is_pause
         if is_paused and (problem := await self._hold.begin()):
@@ -323,10 +333,10 @@ class DeployRollout:
         self.has_migrated = True
         has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
         if has_customers:
-            problem = await self._migrate_with_guard(name, release)
-            if is_abandoned(problem) and machines.record.may_be_incompatible:
+            problem = await self._migrate_with_guard(name, release, is_repeat=is_repeat)
+            if is_abandoned(problem):
                 machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
-                problem = await self._migrate_with_guard(name, release)
+                problem = await self._migrate_with_guard(name, release, is_repeat=True)
         else:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:
@@ -339,10 +349,10 @@ class DeployRollout:
         machines.seen[name] = replace(state, migrated=attempt, incompatible=incompatible)
         return None
 
-    async def _migrate_with_guard(self, name: str, release: str) -> Problem | None:
+    async def _migrate_with_guard(self, name: str, release: str, *, is_repeat: bool) -> Problem | None:
         migration = GuardedMigration(self.machines, name, self._hold)
         try:
-            return await migration.run(release)
+            return await migration.run(release, is_repeat=is_repeat)
         finally:
             self._incompatible = self._incompatible or migration.incompatible
 

@@ -84,15 +84,19 @@ def compute_entrypoint_s(config: Config) -> float:
     return max(config.app.start_s, ENTRYPOINT_S)
 
 
-def render_lock_timeout(config: Config) -> str:
+def render_fallback_options(config: Config, *, is_paused: bool, is_repeat: bool) -> str:
     """Return the part of PGOPTIONS for a migration's connections that no guard relays."""
-    return f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
+    options = [] if is_paused else [f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"]
+    if is_repeat:
+        options.append("-c default_transaction_read_only=on")
+    return " ".join(options)
 
 
-def render_migration_limits(config: Config, *, limits_locks: bool = True) -> str:
+def render_migration_limits(config: Config, *, is_paused: bool = False, is_repeat: bool = False) -> str:
     """Export the limits of a command that may migrate.  The proxy sets libpq's PGOPTIONS on each server."""
-    options = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{render_lock_timeout(config)}"\n"""
-    return f"{options if limits_locks else ''}export {ENTRYPOINT_S_VARIABLE}={compute_entrypoint_s(config):g}"
+    options = render_fallback_options(config, is_paused=is_paused, is_repeat=is_repeat)
+    export = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{options}"\n""" if options else ""
+    return f"{export}export {ENTRYPOINT_S_VARIABLE}={compute_entrypoint_s(config):g}"
 
 
 def render_log_excerpt(log: str) -> str:

@@ -8,6 +8,8 @@ from flightmode.model.app.deploy_record import DeployRecord
 
 UNFINISHED: Final = "unfinished"
 """Stands for the attempt if a migration has failed after an incompatible commit.  The next one inherits that."""
+BEGUN: Final = "-begun"
+"""Follows the attempt in `DeployMachineState.migrated` from the start of a guarded migration until its success."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +46,7 @@ class DeployMachineState:
     built: frozenset[str] = frozenset()
     """The releases whose build is complete."""
     migrated: str = ""
-    """The last attempt whose migration has succeeded here."""
+    """The last attempt whose migration has succeeded here, or one with `BEGUN`."""
     has_workers: bool = False
     is_paused: bool = False
     """Whether a deploy has paused its workers."""

@@ -24,11 +24,13 @@ After a crash
   for its hold, and a hold that has begun ends by itself (`parts/entry/haproxy/request_hold.py`).  A marker on the
   migrating machine tells the next run that the schema is incompatible.  That machine may be lost, so the deploy also
   notes each grant in its record.  The next run then repeats the migration elsewhere, and all machines switch at once.
-  The first machine may only be paused or cut off, so a *fence* lets one run at a time write.
+  The first machine may only be paused or cut off, so a *fence* lets one run at a time write.  A repeat is stopped
+  before it commits something that the interrupted run may have committed.
 
 Reading order
   rules/locks.py       when a migration gives way or is stopped
   rules/schema.py      which changes are incompatible
+  rules/repeat.py      what the repeat of an interrupted migration may commit
   guard.py             runs the command, and applies the rules.  `daemon/migration_guard.py` is its process
   session.py           relays one connection, and replays its transaction, which rules/transcript.py has recorded
   hold.py, events.py   the guard's side of a hold, and what it tells the deploy

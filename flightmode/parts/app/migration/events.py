@@ -7,11 +7,15 @@ from typing import Final
 
 STOPPED: Final = "flightmode has stopped the migration: "
 """Begins the guard's last lines of output.  The rest of that line is the cause, and further lines are the remedy."""
-ABANDONED: Final = "its guard has lost the connection to the database, as in a failover"
+ABANDONED: Final = "its guard has lost the connection to the database, as in a failover or switchover"
 """The cause of a stop for which the migration is not to blame."""
+UNREPEATABLE: Final = "an interrupted run of it may already have committed"
+"""Begins the cause if `rules/repeat.py` has stopped it."""
 DEPLOY_AGAIN: Final = "Check `flightmode status`, and deploy again."
 REFUSAL: Final = -1
 """The content of the grant file if requests can't be held."""
+SMALLEST_POOL: Final = 4
+"""The guard pins one server connection, and one for each of the tool's, which may be two.  Customers need another."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +33,10 @@ class GuardSettings:
     grant_file: str
     is_paused: bool = False
     """Whether the user has declared a pause.  Then no customer can wait for a lock."""
+    is_repeat: bool = False
+    """Whether an earlier run of this deploy's migration has begun, and may not have finished."""
+    pool_size: int = SMALLEST_POOL
+    """That of the application's database and user, in each of the proxy's shards."""
 
 
 class MigrationStopped(Exception):

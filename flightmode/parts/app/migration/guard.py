@@ -14,7 +14,9 @@ from typing import Final
 from flightmode.parts.app.migration.events import (
     ABANDONED,
     DEPLOY_AGAIN,
+    SMALLEST_POOL,
     STOPPED,
+    UNREPEATABLE,
     EventKind,
     GuardSettings,
     MigrationStopped,
@@ -26,6 +28,7 @@ from flightmode.parts.app.migration.rules import locks, messages
 from flightmode.parts.app.migration.rules.locks import LockWait, Obstacle, TransactionState, Verdict
 from flightmode.parts.app.migration.rules.messages import Message
 from flightmode.parts.app.migration.rules.redirection import redirect_variables
+from flightmode.parts.app.migration.rules.repeat import RepeatRestriction
 from flightmode.parts.app.migration.rules.schema import Catalog
 from flightmode.parts.app.migration.session import MigrationSession, Peer, SessionContext
 
@@ -33,7 +36,8 @@ _WATCH_WITHIN_S: Final = 60.0
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 _ROLLED_BACK: Final = "That transaction was rolled back. The migration's earlier transactions stay committed."
 _PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
-_UNGUARDED: Final = "so customers are not protected from it. See docs/how-to/migrations.md"
+_SMALL_POOL: Final = f"the migration's pool_size allows fewer than {SMALLEST_POOL} connections a shard"
+_UNGUARDED: Final = "so it runs without a guard. See docs/how-to/migrations.md"
 
 
 @dataclass(slots=True)
@@ -61,6 +65,8 @@ class MigrationGuard:
         self._sessions = dict[str, _Watched]()
         self._baselines = dict[bytes, Catalog]()
         """The tables of each database, from before the migration."""
+        self._restrictions = [RepeatRestriction(settings.is_repeat)]
+        """The initial one, and that of each session.  Once one has ended, new sessions have none."""
         self._stop: MigrationStopped | None = None
         self._has_refused_tls = False
         self._has_had_login = False
@@ -71,6 +77,9 @@ class MigrationGuard:
         if settings.proxy_host not in _LOOPBACK:
             self._hold.tell(EventKind.CAUTION, f"proxy.host makes the migration use TLS, {_UNGUARDED}")
             return await _run_command(command, self._variables)
+        if settings.pool_size < SMALLEST_POOL:
+            self._hold.tell(EventKind.CAUTION, f"{_SMALL_POOL}, {_UNGUARDED}")
+            return await _run_command(command, self._variables)
         server = await asyncio.start_server(self._serve, settings.proxy_host, 0)
         port = server.sockets[0].getsockname()[1]
         redirected = redirect_variables(self._variables, settings.proxy_host, settings.proxy_port, port)
@@ -78,7 +87,8 @@ class MigrationGuard:
             status = await self._run_watched(_run_command(command, redirected))
         if stop := self._stop:
             pause = [] if settings.is_paused else [_PAUSE]
-            advice = [stop.remedy] if stop.cause == ABANDONED else [_ROLLED_BACK, stop.remedy, *pause]
+            is_interrupted = stop.cause.startswith((ABANDONED, UNREPEATABLE))
+            advice = [stop.remedy] if is_interrupted else [_ROLLED_BACK, stop.remedy, *pause]
             os.write(1, "\n".join((f"\n{STOPPED}{stop.cause}", *advice, "")).encode())
             return 1
         if self._has_had_login:
@@ -137,7 +147,9 @@ class MigrationGuard:
             parameters[b"options"] = options
         database = parameters.get(b"database") or parameters.get(b"user", b"")
         server = await self._connect()
-        context = SessionContext(self._hold, self._wait_for_fence, self._send_cancel, self._wait_for_retry)
+        restriction = RepeatRestriction(all(each.is_active for each in self._restrictions))
+        self._restrictions.append(restriction)
+        context = SessionContext(self._hold, restriction, self._wait_for_fence, self._send_cancel, self._wait_for_retry)
         session = MigrationSession(name, client, server, context)
         self._sessions[name] = _Watched(session)
         try:

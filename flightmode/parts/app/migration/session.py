@@ -11,16 +11,21 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.parts.app.migration.events import ABANDONED, DEPLOY_AGAIN, MigrationStopped
+from flightmode.parts.app.migration.events import ABANDONED, DEPLOY_AGAIN, UNREPEATABLE, MigrationStopped
 from flightmode.parts.app.migration.hold import GuardHold
-from flightmode.parts.app.migration.rules import messages, schema
+from flightmode.parts.app.migration.rules import messages, repeat, schema
 from flightmode.parts.app.migration.rules.locks import Verdict, advise_on_statement
 from flightmode.parts.app.migration.rules.messages import Message
+from flightmode.parts.app.migration.rules.repeat import Permission, RepeatRestriction
 from flightmode.parts.app.migration.rules.transcript import Request, Transcript, ends_transaction, extend_digest
 
 _KEPT_BACK_MESSAGES: Final = 1000
 _QUOTED_CHARACTERS: Final = 300
 _SPLIT: Final = "Change the rows in one deploy, and the schema in another."
+_CHECK_BY_HAND: Final = (
+    "This migration commits its work apart from its row in the tool's history, so it was not repeated. Check what it "
+    "has changed. Undo that, or make the migration skip it, and deploy again."
+)
 _UNLOCKS_ALL: Final = re.compile(r"pg_advisory_unlock_all|\bDISCARD\s+ALL\b", re.IGNORECASE)
 """Connection pools send these, and so release the session lock of `fence.py`."""
 
@@ -46,6 +51,7 @@ class SessionContext:
     """What a session needs of the guard."""
 
     hold: GuardHold
+    restriction: RepeatRestriction
     wait_for_fence: Callable[[], Awaitable[str]]
     send_cancel: Callable[[Message], Awaitable[None]]
     wait_for_retry: Callable[[MigrationSession], Awaitable[None]]
@@ -121,6 +127,7 @@ class MigrationSession:
     async def relay(self, ready: Message, baseline: schema.Catalog) -> None:
         """Relay until the client leaves.  Raises MigrationStopped, EOFError, OSError."""
         self._baseline = baseline
+        await self._apply_restriction()
         self._client.send(ready)
         self._may_forward.set()
         tasks = [asyncio.create_task(self._forward_requests()), asyncio.create_task(self._answer_requests())]
@@ -145,6 +152,7 @@ class MigrationSession:
             if not self._is_fenced and self._request is None and self._status != messages.FAILED:
                 await self._enter_fence()
             if statement := self.transcript.find_statement(message):
+                await self._check_restriction(statement)
                 await self._hold_before_commit(statement)
                 self._is_fenced &= not _UNLOCKS_ALL.search(statement)
                 self.statement = statement
@@ -161,9 +169,24 @@ class MigrationSession:
         if await self._run_own(messages.build_query(entry)) != "t":
             raise MigrationStopped(ABANDONED, DEPLOY_AGAIN)
         self._is_fenced = True
+        await self._regain_turn()
+
+    async def _regain_turn(self) -> None:
+        """The end of the guard's own request has paused the forwarding."""
         if self._verdict is Verdict.CONTINUE:
             self._may_forward.set()
         await self._wait_for_turn()
+
+    async def _check_restriction(self, statement: str) -> None:
+        """Raise MigrationStopped if this statement may commit what an interrupted run has committed."""
+        restriction = self._context.restriction
+        permission = restriction.judge_statement(statement, self._status, begins_request=self._request is None)
+        if permission is Permission.NO:
+            raise _refuse_repeat(statement)
+        if permission is Permission.UNLESS_WRITTEN:
+            if await self._run_own(messages.build_query(repeat.HAS_WRITTEN)) != "f":
+                raise _refuse_repeat(self.statement)
+            await self._regain_turn()
 
     async def _hold_before_commit(self, statement: str) -> None:
         """Wait for a hold if this statement is about to commit an incompatible change.
@@ -253,8 +276,10 @@ class MigrationSession:
         self.transcript.note_response(message)
         if message.kind == messages.COMPLETE:
             self._tags.append(message.read_string())
-        is_cancel = message.kind == messages.ERROR and message.read_error_field(b"C") == messages.QUERY_CANCELED
-        if not is_cancel or self._verdict is Verdict.CONTINUE:
+        error = message.read_error_field(b"C") if message.kind == messages.ERROR else ""
+        if error == repeat.READ_ONLY_ERROR and self._context.restriction.is_active:
+            raise _refuse_repeat(self.statement)
+        if error != messages.QUERY_CANCELED or self._verdict is Verdict.CONTINUE:
             return message
         self._may_forward.clear()
         if not request.is_complete:
@@ -271,10 +296,12 @@ class MigrationSession:
             self._may_forward.clear()
         elif message.kind == messages.PARAMETER and message.read_string() == "application_name":
             self._server_name = message.read_string(1)
+        elif message.kind == messages.PARAMETER and message.read_string() == repeat.READ_ONLY:
+            self._context.restriction.is_read_only = message.read_string(1) == "on"
         return message
 
     async def _finish_request(self) -> None:
-        """Act on a verdict whose cancel has come too late.  Undo a client's change of the session's name."""
+        """Act on a verdict whose cancel has come too late.  Restore the guard's settings."""
         await self._wait_for_cancel()
         if self._status == messages.IDLE:
             self._verdict = Verdict.CONTINUE
@@ -282,6 +309,11 @@ class MigrationSession:
             raise _Interrupted
         if self._server_name != self.name and self._status != messages.FAILED:
             await self._run_own(messages.build_query(f"SET application_name = '{self.name}'"))
+        await self._apply_restriction()
+
+    async def _apply_restriction(self) -> None:
+        if setting := self._context.restriction.choose_setting(self.statement, self._status):
+            await self._run_own(messages.build_query(setting))
 
     async def _deliver(self) -> None:
         for message in self._kept_back:
@@ -405,6 +437,10 @@ class MigrationSession:
     def _build_stop(self) -> MigrationStopped:
         cause = f"it has kept customers waiting for too long, in {_quote(self.statement)}"
         return MigrationStopped(cause, advise_on_statement(self.statement))
+
+
+def _refuse_repeat(statement: str) -> MigrationStopped:
+    return MigrationStopped(f"{UNREPEATABLE} {_quote(statement)}", _CHECK_BY_HAND)
 
 
 def _quote(statement: str) -> str:

@@ -30,8 +30,9 @@ ASYNCHRONOUS: Final = (PARAMETER, b"N", b"A")
 """These may come at any time, so they are not part of a response."""
 
 IDLE: Final = b"I"
+IN_BLOCK: Final = b"T"
 FAILED: Final = b"E"
-"""Two of the transaction states in READY."""
+"""The transaction states in READY."""
 CANCEL_CODE: Final = struct.pack("!I", 80877102)
 TLS_CODE: Final = struct.pack("!I", 80877103)
 GSS_CODE: Final = struct.pack("!I", 80877104)

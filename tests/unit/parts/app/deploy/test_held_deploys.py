@@ -1,6 +1,7 @@
 """Tests a deploy whose migration needs a hold or a pause, or is stopped by its guard."""
 
 import asyncio
+import re
 from dataclasses import replace
 
 import pytest
@@ -227,13 +228,43 @@ async def test_a_migration_that_was_stopped_while_its_deploy_was_silent_is_repea
     assert is_at_rest(shop)
 
 
-async def test_an_interrupted_migration_without_a_hold_is_not_repeated(
+def is_restricted(command: str) -> bool:
+    """Whether both the guard and the connections that bypass it know of the repeat."""
+    answers = {'"is_repeat": true' in command, "default_transaction_read_only=on" in command}
+    (answer,) = answers
+    return answer
+
+
+async def test_a_migration_that_a_switchover_has_interrupted_is_repeated_with_the_restriction(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     migrations = abandon_migrations(site, monkeypatch, 1, tells_commit=False)
-    with pytest.raises(errors.MigrationFailed, match=ABANDONED):
+    await site.deploy("b")
+    assert ([is_restricted(command) for command in migrations], site.releases) == ([False, True], ["b", "b"])
+
+
+async def test_a_deploy_that_continues_after_a_reboot_knows_that_its_migration_has_begun(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ams = site.hosts["ams"]
+    run = ams.run
+    migrations = list[str]()
+
+    async def reboot_in_migration(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
+        if "daemon.migration_guard" in command:
+            migrations.append(command)
+            if len(migrations) == 1:
+                before_start = command.partition("systemd-run")[0]
+                (ams.migrated,) = re.findall(r"printf '%s\\n' (\S+) > \S+/draft && .*/migrated\b", before_start)
+                raise errors.HostUnreachable("ams: no answer")
+        return await run(command, stdin)
+
+    monkeypatch.setattr(ams, "run", reboot_in_migration)
+    with pytest.raises(errors.DeployUnfinished):
         await site.deploy("b")
-    assert (len(migrations), site.releases) == (1, ["a", "a"])
+    await site.deploy("b")
+    await site.deploy("c")
+    assert [is_restricted(command) for command in migrations] == [False, True, False]
 
 
 @pytest.mark.slow

@@ -110,7 +110,7 @@ def test_a_migration_prints_its_events_and_marks_an_incompatible_schema(
 def test_a_failed_migration_is_not_marked_as_done(machine: Scratch, events: str, is_paused: bool) -> None:
     machine.environment["EVENTS"] = events
     assert migrate(machine, build_config("echo broken; exit 3"), is_paused=is_paused) == (1, "broken\n")
-    assert read_markers(machine) == ({"incompatible": "unfinished\n"} if events else {})
+    assert read_markers(machine) == {"migrated": "b.7-begun\n"} | ({"incompatible": "unfinished\n"} if events else {})
 
 
 def test_a_paused_migration_has_no_lock_timeout_and_counts_as_incompatible(machine: Scratch) -> None:
@@ -120,6 +120,20 @@ def test_a_paused_migration_has_no_lock_timeout_and_counts_as_incompatible(machi
     settings = GuardSettings(**json.loads((machine.home / "settings").read_text()))
     assert (settings.is_paused, settings.can_hold) == (True, True)
     assert read_markers(machine) == {"migrated": "b.7\n", "incompatible": "b.7\n"}
+
+
+@pytest.mark.parametrize(
+    ("pools", "size"),
+    [
+        ("", 20),
+        ("[proxy]\nshards = 2", 10),
+        ("[proxy.databases.app]\npool_size = 5", 5),
+        ("[proxy.databases.app]\npool_size = 5\n[proxy.users.app]\npool_size = 3", 3),
+    ],
+)
+def test_the_guard_learns_the_size_of_its_pool(machine: Scratch, pools: str, size: int) -> None:
+    assert migrate(machine, build_config("true", f"{WITH_ENTRY}\n{pools}")) == (0, "")
+    assert json.loads((machine.home / "settings").read_text())["pool_size"] == size
 
 
 def test_only_the_owner_of_the_lock_reads_events_and_grants_a_hold(machine: Scratch) -> None:
