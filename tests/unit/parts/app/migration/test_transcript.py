@@ -109,6 +109,9 @@ def test_prepared_statements_are_put_back_as_they_were_before_the_transaction() 
         ("UPDATE orders SET note = CASE WHEN paid THEN 'a' END", False),
         ("DO $$ BEGIN IF true THEN NULL; END IF; END $$", False),
         ("ALTER TABLE builds ADD commit_hash text", False),
+        ("ALTER TABLE builds ADD COLUMN commit text", False),
+        ("CREATE TEMP TABLE old_prices (price int) ON COMMIT DROP", False),
+        ("SELECT 1; -- done\n/* now */ COMMIT AND CHAIN", True),
         ('ALTER TABLE "ci_build" DROP COLUMN "commit"', False),
     ],
 )
