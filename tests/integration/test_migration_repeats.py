@@ -93,6 +93,13 @@ async def test_after_a_transaction_with_its_history_row_all_is_allowed(shop: Sho
     assert await read_price(shop) == 5 * 100 ** (4 if driver == "psql" else 3)
 
 
+async def test_a_repeat_without_a_guard_is_refused(shop: Shop, capfd: pytest.CaptureFixture[str]) -> None:
+    migration = shop.migrate(RAISE_PRICES, HISTORY, driver="asyncpg", is_repeat=True, pool_size=3)
+    assert (await migration, await read_price(shop)) == (1, 5)
+    cause, _ = find_stop(capfd.readouterr().out)
+    assert cause.startswith(UNREPEATABLE)
+
+
 async def test_a_repeat_can_give_way(shop: Shop) -> None:
     report = await shop.begin_report("hats")
     migration = shop.migrate("BEGIN", "ALTER TABLE hats ADD note text", HISTORY, "COMMIT", is_repeat=True)

@@ -36,7 +36,7 @@ class GuardSettings:
     is_repeat: bool = False
     """Whether an earlier run of this deploy's migration has begun, and may not have finished."""
     pool_size: int = SMALLEST_POOL
-    """That of the application's database and user, in each of the proxy's shards."""
+    """The server connections that each of the proxy's shards allows the application's database and user."""
 
 
 class MigrationStopped(Exception):

@@ -36,6 +36,7 @@ _WATCH_WITHIN_S: Final = 60.0
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 _ROLLED_BACK: Final = "That transaction was rolled back. The migration's earlier transactions stay committed."
 _PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
+_CHECK_FIRST: Final = "Check what it has changed, and deploy again."
 _SMALL_POOL: Final = f"the migration's pool_size allows fewer than {SMALLEST_POOL} connections a shard"
 _UNGUARDED: Final = "so it runs without a guard. See docs/how-to/migrations.md"
 
@@ -66,7 +67,7 @@ class MigrationGuard:
         self._baselines = dict[bytes, Catalog]()
         """The tables of each database, from before the migration."""
         self._restrictions = [RepeatRestriction(settings.is_repeat)]
-        """The initial one, and that of each session.  Once one has ended, new sessions have none."""
+        """One for the run, and one for each session.  After a session has written a history row, new ones are free."""
         self._stop: MigrationStopped | None = None
         self._has_refused_tls = False
         self._has_had_login = False
@@ -75,11 +76,9 @@ class MigrationGuard:
         """Return the command's exit status, or 1 if it was stopped."""
         settings = self._settings
         if settings.proxy_host not in _LOOPBACK:
-            self._hold.tell(EventKind.CAUTION, f"proxy.host makes the migration use TLS, {_UNGUARDED}")
-            return await _run_command(command, self._variables)
+            return await self._run_unguarded(command, "proxy.host makes the migration use TLS")
         if settings.pool_size < SMALLEST_POOL:
-            self._hold.tell(EventKind.CAUTION, f"{_SMALL_POOL}, {_UNGUARDED}")
-            return await _run_command(command, self._variables)
+            return await self._run_unguarded(command, _SMALL_POOL)
         server = await asyncio.start_server(self._serve, settings.proxy_host, 0)
         port = server.sockets[0].getsockname()[1]
         redirected = redirect_variables(self._variables, settings.proxy_host, settings.proxy_port, port)
@@ -89,17 +88,24 @@ class MigrationGuard:
             pause = [] if settings.is_paused else [_PAUSE]
             is_interrupted = stop.cause.startswith((ABANDONED, UNREPEATABLE))
             advice = [stop.remedy] if is_interrupted else [_ROLLED_BACK, stop.remedy, *pause]
-            os.write(1, "\n".join((f"\n{STOPPED}{stop.cause}", *advice, "")).encode())
+            _print_stop(stop.cause, *advice)
             return 1
         if self._has_had_login:
             return status
         if status != 0 and self._has_refused_tls:
-            self._hold.tell(EventKind.CAUTION, f"the migration insists on TLS, {_UNGUARDED}")
-            return await _run_command(command, self._variables)
+            return await self._run_unguarded(command, "the migration insists on TLS")
         if status == 0:
             text = "the migration has not taken the database's port from a variable"
             self._hold.tell(EventKind.CAUTION, f"{text}, {_UNGUARDED}")
         return status
+
+    async def _run_unguarded(self, command: Sequence[str], reason: str) -> int:
+        """Refuse a repeat.  Only PGOPTIONS would make it read-only, and asyncpg ignores that."""
+        if self._settings.is_repeat:
+            _print_stop(f"{UNREPEATABLE} a part of its work, and no guard can check a repeat: {reason}", _CHECK_FIRST)
+            return 1
+        self._hold.tell(EventKind.CAUTION, f"{reason}, {_UNGUARDED}")
+        return await _run_command(command, self._variables)
 
     async def _run_watched(self, command: Awaitable[int]) -> int:
         async with asyncio.TaskGroup() as group:
@@ -254,6 +260,10 @@ class MigrationGuard:
             await asyncio.sleep(POLL_S)
         cause = f"it could not get its lock without making customers wait, because of PostgreSQL's process {pids}"
         raise MigrationStopped(cause, "Find that long transaction with `flightmode queries`, and deploy when it ends.")
+
+
+def _print_stop(cause: str, *advice: str) -> None:
+    os.write(1, "\n".join((f"\n{STOPPED}{cause}", *advice, "")).encode())
 
 
 async def _run_command(command: Sequence[str], variables: Mapping[str, str]) -> int:

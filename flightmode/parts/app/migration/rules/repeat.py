@@ -1,12 +1,12 @@
 """Keeps the repeat of an interrupted migration from committing anything a second time.  Pure.
 
 A tool resumes at the first migration that its history table lacks.  The interrupted run may have committed a part of
-that one, unless all of it commits together with its history row.  Nobody may be left who knows, so the repeat judges
-itself:
+that one, unless all of it commits together with its history row.  The machine that knows may be lost, so these rules
+use only what the repeat sends:
 
 1. Its sessions are read-only, except in a transaction block.
 2. A block that has written may not commit.
-3. Both end when a block writes a history row.  The interrupted run can't have got that far.
+3. Rules 1 and 2 end when a block writes a history row.  The interrupted run can't have got that far.
 """
 
 import re
