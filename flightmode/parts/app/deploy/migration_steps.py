@@ -127,7 +127,6 @@ exec {wrap_command(migrate)}""")
             f"rm -f {_name_file(at, '*', '*')}",
             sh(t"install -m 600 -o {at.user} -g {at.user} /dev/null {settings.events_file}"),
             sh(t": > {settings.grant_file}"),
-            write_atomically(at, at.migrated_marker, attempt + BEGUN),
         ]
         if settings.can_hold:
             has_changed = sh(t"grep -q {_INCOMPATIBLE_EVENT} {settings.events_file}")
@@ -140,7 +139,8 @@ exec {wrap_command(migrate)}""")
     is_incompatible = "true" if is_paused else f"{has_changed} || {is_unfinished}"
     mark_as_incompatible = f"if {is_incompatible}; then\n{write_atomically(at, at.incompatible_marker, attempt)}\nfi"
     mark_as_migrated = write_atomically(at, at.migrated_marker, attempt)
-    return "\n".join((*before, run, mark_as_incompatible, mark_as_migrated, *print_events))
+    mark_as_begun = write_atomically(at, at.migrated_marker, attempt + BEGUN)
+    return "\n".join((*before, mark_as_begun, run, mark_as_incompatible, mark_as_migrated, *print_events))
 
 
 def _build_guard_settings(config: Config, guard: str, *, is_paused: bool, is_repeat: bool) -> GuardSettings:

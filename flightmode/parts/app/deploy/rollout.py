@@ -34,6 +34,7 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems, ServingProblem
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
+from flightmode.parts.app.migration.events import format_unguarded_repeat
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ReadChunk
@@ -337,6 +338,8 @@ class DeployRollout:
             if is_abandoned(problem):
                 machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
                 problem = await self._migrate_with_guard(name, release, is_repeat=True)
+        elif is_repeat:
+            problem = Problem(format_unguarded_repeat("only a running production site has one"))
         else:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:

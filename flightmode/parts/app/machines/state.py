@@ -9,7 +9,7 @@ from flightmode.model.app.deploy_record import DeployRecord
 UNFINISHED: Final = "unfinished"
 """Stands for the attempt if a migration has failed after an incompatible commit.  The next one inherits that."""
 BEGUN: Final = "-begun"
-"""Follows the attempt in `DeployMachineState.migrated` from the start of a guarded migration until its success."""
+"""Follows the attempt in `DeployMachineState.migrated` from the start of a migration until its success."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,13 +13,15 @@ from typing import Final
 
 from flightmode.parts.app.migration.events import (
     ABANDONED,
+    CHECK_FIRST,
     DEPLOY_AGAIN,
     SMALLEST_POOL,
-    STOPPED,
     UNREPEATABLE,
     EventKind,
     GuardSettings,
     MigrationStopped,
+    format_stop,
+    format_unguarded_repeat,
 )
 from flightmode.parts.app.migration.fence import ON_PRIMARY
 from flightmode.parts.app.migration.hold import GuardHold
@@ -36,7 +38,6 @@ _WATCH_WITHIN_S: Final = 60.0
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 _ROLLED_BACK: Final = "That transaction was rolled back. The migration's earlier transactions stay committed."
 _PAUSE: Final = "To run it as it is, while visitors get the maintenance page: flightmode deploy --pause"
-_CHECK_FIRST: Final = "Check what it has changed, and deploy again."
 _SMALL_POOL: Final = f"the migration's pool_size allows fewer than {SMALLEST_POOL} connections a shard"
 _UNGUARDED: Final = "so it runs without a guard. See docs/how-to/migrations.md"
 
@@ -88,7 +89,7 @@ class MigrationGuard:
             pause = [] if settings.is_paused else [_PAUSE]
             is_interrupted = stop.cause.startswith((ABANDONED, UNREPEATABLE))
             advice = [stop.remedy] if is_interrupted else [_ROLLED_BACK, stop.remedy, *pause]
-            _print_stop(stop.cause, *advice)
+            os.write(1, format_stop(stop.cause, *advice).encode())
             return 1
         if self._has_had_login:
             return status
@@ -102,7 +103,7 @@ class MigrationGuard:
     async def _run_unguarded(self, command: Sequence[str], reason: str) -> int:
         """Refuse a repeat.  Only PGOPTIONS would make it read-only, and asyncpg ignores that."""
         if self._settings.is_repeat:
-            _print_stop(f"{UNREPEATABLE} a part of its work, and no guard can check a repeat: {reason}", _CHECK_FIRST)
+            os.write(1, format_unguarded_repeat(reason).encode())
             return 1
         self._hold.tell(EventKind.CAUTION, f"{reason}, {_UNGUARDED}")
         return await _run_command(command, self._variables)
@@ -113,7 +114,7 @@ class MigrationGuard:
             judging = group.create_task(self._keep_judging())
             status = await command
             if status != 0 and await self._watch.fence.is_lost():
-                self._stop = MigrationStopped(ABANDONED, DEPLOY_AGAIN)
+                self._stop = MigrationStopped(ABANDONED, CHECK_FIRST)
             watching.cancel()
             judging.cancel()
         return status
@@ -260,10 +261,6 @@ class MigrationGuard:
             await asyncio.sleep(POLL_S)
         cause = f"it could not get its lock without making customers wait, because of PostgreSQL's process {pids}"
         raise MigrationStopped(cause, "Find that long transaction with `flightmode queries`, and deploy when it ends.")
-
-
-def _print_stop(cause: str, *advice: str) -> None:
-    os.write(1, "\n".join((f"\n{STOPPED}{cause}", *advice, "")).encode())
 
 
 async def _run_command(command: Sequence[str], variables: Mapping[str, str]) -> int:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from flightmode.parts.app.migration.events import ABANDONED, DEPLOY_AGAIN, UNREPEATABLE, MigrationStopped
+from flightmode.parts.app.migration.events import ABANDONED, CHECK_FIRST, DEPLOY_AGAIN, UNREPEATABLE, MigrationStopped
 from flightmode.parts.app.migration.hold import GuardHold
 from flightmode.parts.app.migration.rules import messages, repeat, schema
 from flightmode.parts.app.migration.rules.locks import Verdict, advise_on_statement
@@ -24,7 +24,7 @@ _QUOTED_CHARACTERS: Final = 300
 _SPLIT: Final = "Change the rows in one deploy, and the schema in another."
 _CHECK_BY_HAND: Final = (
     "This migration commits its work apart from its row in the tool's history, so it was not repeated. Check what it "
-    "has changed. Undo that, or make the migration skip it, and deploy again."
+    "has changed. Undo whatever must not be done twice, and deploy again."
 )
 _UNLOCKS_ALL: Final = re.compile(r"pg_advisory_unlock_all|\bDISCARD\s+ALL\b", re.IGNORECASE)
 """Connection pools send these, and so release the session lock of `fence.py`."""
@@ -167,7 +167,7 @@ class MigrationSession:
         """Raise MigrationStopped if another run of the migration may have begun since this one."""
         entry = await self._context.wait_for_fence()
         if await self._run_own(messages.build_query(entry)) != "t":
-            raise MigrationStopped(ABANDONED, DEPLOY_AGAIN)
+            raise MigrationStopped(ABANDONED, CHECK_FIRST)
         self._is_fenced = True
         await self._regain_turn()
 

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode import errors
 from flightmode.parts.app.deploy import guarded_migration
-from flightmode.parts.app.migration.events import ABANDONED, STOPPED
+from flightmode.parts.app.migration.events import ABANDONED, STOPPED, UNREPEATABLE
 from flightmode.parts.app.release.archive import PackedRelease
 from flightmode.remote.port import RemoteCommandResult
 from tests.unit.parts.app.deploy.two_machines import Site
@@ -265,6 +265,27 @@ async def test_a_deploy_that_continues_after_a_reboot_knows_that_its_migration_h
     await site.deploy("b")
     await site.deploy("c")
     assert [is_restricted(command) for command in migrations] == [False, True, False]
+
+
+async def test_an_interrupted_first_migration_is_repeated_only_by_a_new_deploy(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = Site(monkeypatch)
+    ams = site.hosts["ams"]
+    run = ams.run
+
+    async def reboot_in_migration(command: str, stdin: bytes | None = None, **_: object) -> RemoteCommandResult:
+        if not ams.migrated and (marker := re.search(r" (\S+-begun) >", command)):
+            ams.migrated = marker[1]
+            raise errors.HostUnreachable("ams: no answer")
+        return await run(command, stdin)
+
+    monkeypatch.setattr(ams, "run", reboot_in_migration)
+    with pytest.raises(errors.DeployUnfinished):
+        await site.deploy("a")
+    with pytest.raises(errors.MigrationFailed, match=UNREPEATABLE):
+        await site.deploy("a")
+    assert "migrate" not in site.story
+    await site.deploy("a")
+    assert site.releases == ["a", "a"]
 
 
 @pytest.mark.slow

@@ -138,7 +138,7 @@ def test_the_migration_runs_in_the_sandbox_and_counts_only_if_it_succeeds(tmp_pa
         config = parse_config(WITH_ENTRY.replace('migrate = "migrate"', command), name="it")
         result = machine.sh("set -e\n" + run_migration(config, "a", "a.1"))
         assert (result.status, result.out) == ((1, "-c a=b -c lock_timeout=2000\n") if status else (0, ""))
-        assert (machine.root / "migrated").exists() == (status == 0)
+        assert (machine.root / "migrated").read_text() == ("a.1-begun\n" if status else "a.1\n")
     assert "--property=User=flightmode-app " in (tmp_path / "words").read_text()
 
 
