@@ -186,6 +186,8 @@ def flood_database(lab: ReleaseLab) -> None:
     running = [int(visit.release) for visit, _ in visits if visit.status == 200]
     logs = {name: read_log(lab, name, "tasks.log") for name in APPS}
     print(f"{in_time} of {len(visits)} pages within 2 s, and the slowest in {max(durations_s):.2f} s")
+    first_s = min(visit.at_s for visit, _ in visits)
+    print("late pages began at", sorted(round(visit.at_s - first_s) for visit, took_s in visits if took_s > 2), "s")
     print(f"the median page took {statistics.median(durations_s):.3f} s, and {calm_s:.3f} s before the flood")
     print(f"{statistics.median(running)} tasks ran at once, and at most {max(running)}")
     print({name: len(log) for name, log in logs.items()}, "tasks have ended")

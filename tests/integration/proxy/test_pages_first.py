@@ -33,7 +33,7 @@ class Site:
     cgroups: LabCgroups
 
     @contextmanager
-    def flood(self, unit: str, statement: str) -> Iterator[None]:
+    def flood(self, unit: str, statement: str, servers: int = POOL_SIZE) -> Iterator[None]:
         """Repeat a statement in a unit's cgroup, with more clients than the pool has servers."""
         script = self.stage.base / "flood.sql"
         script.write_text(statement)
@@ -41,7 +41,7 @@ class Site:
         command = [*self.cgroups.command_prefix(unit), str(BIN / "pgbench"), *options, "-Upostgres", "postgres"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as pgbench:
             try:
-                until_blocking(lambda: self.count("cl_waiting") > 0 and self.count("sv_active") >= POOL_SIZE, "a queue")
+                until_blocking(lambda: self.count("cl_waiting") > 0 and self.count("sv_active") >= servers, "a queue")
                 yield
                 assert pgbench.poll() is None
             finally:
@@ -94,7 +94,7 @@ def test_pages_are_several_times_faster_beside_workers_than_beside_other_clients
     medians_s = {}
     site.time_pages(1)
     for unit in (WORKER, WEB_UNIT):
-        with site.flood(unit, burn_cpu(1_500_000)):
+        with site.flood(unit, burn_cpu(1_500_000), servers=1):
             site.time_pages(4)
             medians_s[unit] = statistics.median(site.time_pages(4))
     print(medians_s)

@@ -5,6 +5,8 @@
 //!   only pages cause to be opened. A share of the size would slow workers on a site without pages,
 //!   and could deadlock tasks that need two connections.
 //! - A free server goes to a waiting page first.
+//! - Beside pages, workers have a *slow start*: a few servers at first, and twice as many each
+//!   second in which pages stay fast. No limit can take back a server whose statement runs.
 //! - While pages take much longer than usual, the number of the workers' servers is halved again
 //!   and again. It grows by one while they don't. If pages stay slow although workers have only
 //!   their lane, no limit can help, and that duration becomes the usual one.
@@ -20,6 +22,10 @@ use super::{NodeId, Pool, ServerId};
 
 /// A pool has one spare server for this many of its size, rounded up.
 const SIZE_PER_SPARE: usize = 10;
+/// Workers may always take this many servers at once, or twice as many as they have lately held.
+const SLOW_START_SERVERS: usize = 4;
+/// How long they must hold that many before the number is doubled.
+const SLOW_START_STEP_S: f64 = 1.0;
 /// The lane is free again after this long for each server that workers hold. A fixed time would let
 /// long statements pile up.
 const LANE_S: f64 = 2.0;
@@ -56,6 +62,14 @@ struct PageWindow {
     is_blamed: bool,
 }
 
+/// The pages' transactions since workers have reached the slow start's number of servers.
+#[derive(Debug)]
+struct Stage {
+    until_s: f64,
+    transactions: u32,
+    total_s: f64,
+}
+
 #[derive(Debug)]
 struct HeldServer {
     node: NodeId,
@@ -72,6 +86,9 @@ pub(super) struct WorkerShare {
     waits_count_from_s: Option<f64>,
     /// How many servers workers may hold while pages are slow.
     limit: Option<usize>,
+    /// How many they may hold so far in the slow start. `None` without pages.
+    slow_start: Option<usize>,
+    stage: Option<Stage>,
     window: PageWindow,
     usual_s: Option<f64>,
     /// The long average of the pages' durations beside workers.
@@ -89,9 +106,14 @@ impl WorkerShare {
         !self.held.is_empty()
     }
 
-    /// How many more servers the limit and the lane allow.
+    /// How many more servers the limit, the slow start and the lane allow.
     pub(super) fn room(&self) -> usize {
-        let most = self.limit.unwrap_or(usize::MAX);
+        let most = self
+            .limit
+            .into_iter()
+            .chain(self.slow_start)
+            .min()
+            .unwrap_or(usize::MAX);
         let below_limit = most.saturating_sub(self.held.len());
         below_limit.max(usize::from(self.is_lane_free()))
     }
@@ -115,6 +137,27 @@ impl WorkerShare {
         self.lane.get_or_insert((server, now_s + lane_s));
         self.waits_count_from_s = Some(now_s);
         self.window.worker_peak = self.window.worker_peak.max(self.held.len());
+        self.begin_stage(now_s);
+    }
+
+    fn begin_stage(&mut self, now_s: f64) {
+        if self.slow_start.is_some_and(|servers| self.held.len() >= servers) {
+            self.stage.get_or_insert(Stage {
+                until_s: now_s + SLOW_START_STEP_S,
+                transactions: 0,
+                total_s: 0.0,
+            });
+        }
+    }
+
+    fn end_stage(&mut self, stage: &Stage) {
+        let mean_s = stage.total_s / f64::from(stage.transactions.max(1));
+        let is_slow = self
+            .usual_s
+            .is_some_and(|usual_s| is_slower_than_usual(mean_s, usual_s));
+        if !is_slow && !self.was_slow {
+            self.slow_start = self.slow_start.map(|servers| 2 * servers);
+        }
     }
 
     /// Notes that a server is free or gone. Returns whether a worker held it.
@@ -125,9 +168,14 @@ impl WorkerShare {
 
     /// Notes that a page has returned the server for which it asked at `asked_s`.
     pub(super) fn on_page_done(&mut self, asked_s: f64, now_s: f64, size: usize) {
+        let took_s = (now_s - asked_s).min(LONGEST_SAMPLE_S);
+        if let Some(stage) = &mut self.stage {
+            stage.transactions += 1;
+            stage.total_s += took_s;
+        }
         let window = &mut self.window;
         window.transactions += 1;
-        window.total_s += (now_s - asked_s).min(LONGEST_SAMPLE_S);
+        window.total_s += took_s;
         let has_enough = window.transactions >= WINDOW_TRANSACTIONS || window.total_s >= WINDOW_TOTAL_S;
         if !has_enough || now_s < window.since_s + WINDOW_S {
             return;
@@ -149,7 +197,7 @@ impl WorkerShare {
         let may_blame_workers = matches!(self.windows_since_blame, Some(0 | 1));
         let is_learning = matches!(self.windows_since_blame, Some(2..LEARNING_WINDOWS));
         let usual_s = self.learn_usual_s(mean_s, may_blame_workers);
-        let is_slow = mean_s > SLOW_FACTOR * usual_s + SLOW_MARGIN_S;
+        let is_slow = is_slower_than_usual(mean_s, usual_s);
         let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
         if is_slow && was_slow && ended.is_blamed {
             let servers = self.limit.unwrap_or(usize::MAX).min(ended.worker_peak);
@@ -158,6 +206,8 @@ impl WorkerShare {
             self.limit = self.limit.map(|servers| servers + 1);
         }
         self.limit.take_if(|servers| *servers >= size);
+        let tried = SLOW_START_SERVERS.max(2 * ended.worker_peak);
+        self.slow_start = Some(tried.min(self.slow_start.unwrap_or(usize::MAX)));
     }
 
     /// Updates the pages' usual duration, and returns it.
@@ -189,14 +239,24 @@ impl WorkerShare {
         self.lane.take_if(|(_, until_s)| now_s >= *until_s);
         if now_s >= self.window.since_s + NO_PAGES_S {
             self.limit = None;
+            self.slow_start = None;
         }
+        if let Some(stage) = self.stage.take_if(|stage| now_s >= stage.until_s) {
+            self.end_stage(&stage);
+        }
+        self.begin_stage(now_s);
     }
 
     pub(super) fn next_tick_s(&self) -> Option<f64> {
         let lifted_s = self.limit.map(|_| self.window.since_s + NO_PAGES_S);
         let lane_s = self.lane.map(|(_, until_s)| until_s);
-        lifted_s.into_iter().chain(lane_s).reduce(f64::min)
+        let stage_s = self.stage.as_ref().map(|stage| stage.until_s);
+        [lifted_s, lane_s, stage_s].into_iter().flatten().reduce(f64::min)
     }
+}
+
+fn is_slower_than_usual(mean_s: f64, usual_s: f64) -> bool {
+    mean_s > SLOW_FACTOR * usual_s + SLOW_MARGIN_S
 }
 
 impl Pool {

@@ -184,6 +184,31 @@ fn workers_lose_nothing_on_a_healthy_site_or_without_pages() {
 }
 
 #[test]
+fn the_start_of_a_flood_does_not_slow_pages_much() {
+    let mut site = Site::new(Work::Cpu(0.5), WORKER, LATER);
+    site.run(5.0, 0.05, Work::Cpu(0.02));
+    site.start_workers();
+    let longest_s = site
+        .run(10.0, 0.05, Work::Cpu(0.02))
+        .pages_s
+        .into_iter()
+        .fold(0.0, f64::max);
+    assert!(longest_s < 0.15, "{longest_s}");
+}
+
+#[test]
+fn on_a_healthy_site_workers_have_the_whole_pool_within_four_seconds() {
+    for every_s in [0.02, 0.4, f64::INFINITY] {
+        let mut site = Site::new(Work::Sleep(600.0), WORKER, LATER);
+        site.run(20.0, every_s, Work::Cpu(0.02));
+        site.start_workers();
+        site.run(4.0, every_s, Work::Cpu(0.02));
+        let tasks = site.running.values().filter(|(client, _)| *client < FIRST_PAGE);
+        assert_eq!(tasks.count(), SIZE, "{every_s}");
+    }
+}
+
+#[test]
 fn workers_get_their_servers_back_if_pages_are_slow_without_them_or_have_stopped() {
     for (every_s, page) in [(0.2, Work::Sleep(0.3)), (f64::INFINITY, Work::Sleep(0.0))] {
         let mut site = Site::new(Work::Sleep(0.1), WORKER, LATER);
@@ -237,21 +262,24 @@ fn pages_stay_fast_beside_statements_that_need_ten_seconds() {
     let mut site = Site::new(Work::Cpu(10.0), WORKER, 120.0);
     site.run(5.0, 0.2, Work::Cpu(0.02));
     site.start_workers();
-    // The first 20 statements have to end.
-    site.run(120.0, 0.2, Work::Cpu(0.02));
+    let onset = site.run(120.0, 0.2, Work::Cpu(0.02));
+    assert!(onset.mean_page_s() < 0.1, "{}", onset.mean_page_s());
     let outcome = site.run(120.0, 0.2, Work::Cpu(0.02));
     assert!(outcome.mean_page_s() < 0.1, "{}", outcome.mean_page_s());
     assert!(outcome.tasks >= 15, "{}", outcome.tasks);
 }
 
-/// The share of their tasks that workers finish beside pages whose duration does not depend on them. Before the
-/// workers start, there are only `earlier` pages.
+/// The tasks that workers finish beside pages whose duration does not depend on them, as a share of those without the
+/// rule. Before the workers start, there are only `earlier` pages.
 fn share_of_tasks(task_s: f64, earlier: Work, page: Work) -> f64 {
-    let mut site = Site::new(Work::Sleep(task_s), WORKER, LATER);
-    site.run(20.0, 0.05, earlier);
-    site.start_workers();
-    site.run(100.0, 0.05, page);
-    site.run(300.0, 0.05, page).tasks as f64 / (300.0 / task_s * SIZE as f64)
+    let [with_rule, without] = [WORKER, WRITER].map(|routing| {
+        let mut site = Site::new(Work::Sleep(task_s), routing, LATER);
+        site.run(20.0, 0.05, earlier);
+        site.start_workers();
+        site.run(100.0, 0.05, page);
+        site.run(300.0, 0.05, page).tasks as f64
+    });
+    with_rule / without
 }
 
 #[test]
