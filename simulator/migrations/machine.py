@@ -10,7 +10,7 @@ from flightmode.parts.app.deploy.migration_steps import ChangeHold, GrantHold, M
 from flightmode.parts.app.deploy.steps import Switch
 from flightmode.parts.app.machines import steps
 from flightmode.parts.app.machines.lock_scripts import BUSY
-from flightmode.parts.app.machines.state import BEGUN, DeployMachineState
+from flightmode.parts.app.machines.state import BEGUN, GUARDED, DeployMachineState
 from flightmode.parts.app.workers.steps import PauseWorkers, ResumeWorkers
 from flightmode.parts.entry.haproxy import request_hold
 from flightmode.remote.port import RemoteCommandResult
@@ -117,6 +117,8 @@ class MigrationMachine:
         files = self.files[step.guard]
         self.state = replace(self.state, migrated=step.attempt + BEGUN)
         if failure := await self._run_migration(self.network, files, step):
+            if '{"kind": "hold"' in files.events:
+                self.state = replace(self.state, migrated=step.attempt + GUARDED)
             return RemoteCommandResult(1, failure, "")
         if step.is_paused or '{"kind": "incompatible"' in files.events:
             self.state = replace(self.state, incompatible=step.attempt)

@@ -7,6 +7,7 @@ import pytest
 from flightmode.parts.app.deploy import guarded_migration, rollout
 from flightmode.parts.app.deploy.guarded_migration import DeployHold, GuardedMigration
 from flightmode.parts.app.deploy.rules import next_step
+from flightmode.parts.app.deploy.rules.interrupted_migration import MigrationStart
 from flightmode.parts.app.deploy.rules.next_step import DeployStep, _next_switch_step
 from flightmode.parts.app.migration.events import MigrationEvent
 from flightmode.parts.app.migration.rules import locks
@@ -77,8 +78,8 @@ def ignore_the_budget(state: TransactionState, _: float) -> Verdict:
         (MigrationSession, "_check_restriction", do_nothing, fail_over, "committed twice"),
         (
             rollout,
-            "has_migration_begun",
-            lambda *_, **__: False,
+            "choose_migration_start",
+            lambda *_, **__: MigrationStart.FREELY,
             lose_machine_between_batches,
             "committed twice",
         ),

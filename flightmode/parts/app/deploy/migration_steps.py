@@ -14,7 +14,7 @@ from flightmode.model.app.deploy_record import RELEASE_NAME
 from flightmode.model.hosts.host_process_releases import RELEASE_PYTHON
 from flightmode.parts.app.machines.disk_scripts import write_atomically
 from flightmode.parts.app.machines.sandbox import render_fallback_options, render_migration_limits, run_in_sandbox
-from flightmode.parts.app.machines.state import BEGUN, UNFINISHED
+from flightmode.parts.app.machines.state import BEGUN, GUARDED, UNFINISHED
 from flightmode.parts.app.machines.steps import ConcurrentStep, LockedStep, Release
 from flightmode.parts.app.migration import read_events
 from flightmode.parts.app.migration.events import EventKind, GuardSettings
@@ -28,6 +28,7 @@ from flightmode.shell_template import sh
 
 RunId = Annotated[str, Field(pattern="^[0-9a-f]{0,32}$")]
 """Names the files of one guard."""
+_HOLD_EVENT: Final = f'^{{"kind": "{EventKind.HOLD}"'
 _INCOMPATIBLE_EVENT: Final = f'^{{"kind": "{EventKind.INCOMPATIBLE}"'
 
 
@@ -118,6 +119,7 @@ exec {wrap_command(migrate)}""")
     before = []
     print_events = []
     has_changed = "false"
+    has_asked = "false"
     if guard:
         settings = _build_guard_settings(config, guard, is_paused=is_paused, is_repeat=is_repeat)
         start = ["-I", "-m", "flightmode.daemon.migration_guard", json.dumps(asdict(settings))]
@@ -128,13 +130,16 @@ exec {wrap_command(migrate)}""")
             sh(t"install -m 600 -o {at.user} -g {at.user} /dev/null {settings.events_file}"),
             sh(t": > {settings.grant_file}"),
         ]
+        has_asked = sh(t"grep -q {_HOLD_EVENT} {settings.events_file}")
         if settings.can_hold:
             has_changed = sh(t"grep -q {_INCOMPATIBLE_EVENT} {settings.events_file}")
         # This comes last, because it fails if the deploy's connection has closed.
         print_events = [sh(t"head -c 65536 {settings.events_file}")]
     script = f"{render_migration_limits(config, is_paused=is_paused, is_repeat=is_repeat)}\n{command}"
     mark_as_unfinished = f"if {has_changed}; then\n{write_atomically(at, at.incompatible_marker, UNFINISHED)}\nfi"
-    run = run_in_sandbox(config, at.migrate_unit, release, script, properties, mark_as_unfinished if guard else ":")
+    mark_as_guarded = f"if {has_asked}; then\n{write_atomically(at, at.migrated_marker, attempt + GUARDED)}\nfi"
+    after_failure = f"{mark_as_unfinished}\n{mark_as_guarded}" if guard else ":"
+    run = run_in_sandbox(config, at.migrate_unit, release, script, properties, after_failure)
     is_unfinished = sh(t"grep -qsx {UNFINISHED} {at.incompatible_marker}")
     is_incompatible = "true" if is_paused else f"{has_changed} || {is_unfinished}"
     mark_as_incompatible = f"if {is_incompatible}; then\n{write_atomically(at, at.incompatible_marker, attempt)}\nfi"

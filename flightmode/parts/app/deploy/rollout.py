@@ -16,6 +16,7 @@ from flightmode.parts.app.deploy.failure_report import FailureReport, suggest_lo
 from flightmode.parts.app.deploy.findings_gate import FindingsGate
 from flightmode.parts.app.deploy.guarded_migration import SWITCH_HOLD_S, DeployHold, GuardedMigration, is_abandoned
 from flightmode.parts.app.deploy.migration_steps import Migrate
+from flightmode.parts.app.deploy.rules.interrupted_migration import MigrationStart, choose_migration_start
 from flightmode.parts.app.deploy.rules.next_step import (
     DeployInputs,
     DeployProgress,
@@ -23,7 +24,6 @@ from flightmode.parts.app.deploy.rules.next_step import (
     DeployStepKind,
     begin_deploy,
     end_deploy,
-    has_migration_begun,
     is_schema_incompatible,
     is_unstarted,
     next_step,
@@ -34,7 +34,7 @@ from flightmode.parts.app.machines.deploy_machines import DeployMachines
 from flightmode.parts.app.machines.links import run_on_each, try_on_each
 from flightmode.parts.app.machines.state import Problem, Problems, ServingProblem
 from flightmode.parts.app.machines.steps import CheckHealth, PruneReleases
-from flightmode.parts.app.migration.events import format_unguarded_repeat
+from flightmode.parts.app.migration.events import CHECK_FIRST, UNREPEATABLE, format_stop
 from flightmode.parts.app.release.builder import ReleaseBuilder, choose_builder
 from flightmode.parts.app.release.check.rules.finding import ReleaseFinding
 from flightmode.parts.app.release.image.builder import ReadChunk
@@ -169,11 +169,7 @@ class DeployRollout:
             case DeployStepKind.CHECK_RELEASE:
                 return await self._check_release(names, release)
             case DeployStepKind.MIGRATE:
-                machines = self.machines
-                is_repeat = has_migration_begun(
-                    machines.record, machines.present, inputs, is_continued=self._is_continued
-                )
-                return await try_on_each(names, lambda name: self._migrate(name, release, is_repeat=is_repeat))
+                return await try_on_each(names, lambda name: self._migrate(name, release, inputs))
             case DeployStepKind.SWITCH_ALL:
                 return await self._switch_all(names, release)
             case DeployStepKind.CHECK_HEALTH:
@@ -322,8 +318,14 @@ class DeployRollout:
         problem = await self._gate.judge_settings(findings)
         return {names[0]: problem} if problem else {}
 
-    async def _migrate(self, name: str, release: str, *, is_repeat: bool) -> Problem | None:
+    async def _migrate(self, name: str, release: str, inputs: DeployInputs) -> Problem | None:
         machines = self.machines
+        has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
+        has_lost_markers = self._is_continued and bool(inputs.left_out)
+        start = choose_migration_start(machines.record, machines.present, has_lost_markers=has_lost_markers)
+        is_repeat = start is MigrationStart.AS_REPEAT
+        if start is MigrationStart.REFUSED or (is_repeat and not has_customers):
+            return Problem(format_stop(f"{UNREPEATABLE} a part of its work", CHECK_FIRST))
         is_paused = self._hold.is_pause
         if is_paused and (problem := await self._hold.begin()):
             return problem
@@ -332,14 +334,11 @@ class DeployRollout:
             machines.report(Caution(problem.text))
         machines.report(f"{name}: migrating: {machines.config.app.migrate}")
         self.has_migrated = True
-        has_customers = machines.instance == PRODUCTION and any(machine.current for machine in machines.present)
         if has_customers:
             problem = await self._migrate_with_guard(name, release, is_repeat=is_repeat)
             if is_abandoned(problem):
                 machines.report(Caution(f"{name}: the connection was interrupted, so the migration is repeated."))
                 problem = await self._migrate_with_guard(name, release, is_repeat=True)
-        elif is_repeat:
-            problem = Problem(format_unguarded_repeat("only a running production site has one"))
         else:
             problem = await machines.try_step(name, Migrate(release, machines.record.attempt, is_paused=is_paused))
         if problem:

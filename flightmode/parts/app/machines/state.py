@@ -10,6 +10,8 @@ UNFINISHED: Final = "unfinished"
 """Stands for the attempt if a migration has failed after an incompatible commit.  The next one inherits that."""
 BEGUN: Final = "-begun"
 """Follows the attempt in `DeployMachineState.migrated` from the start of a migration until its success."""
+GUARDED: Final = "-guarded"
+"""Replaces `BEGUN` if the migration fails after its guard has asked for a hold, and so has seen its connections."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +48,7 @@ class DeployMachineState:
     built: frozenset[str] = frozenset()
     """The releases whose build is complete."""
     migrated: str = ""
-    """The last attempt whose migration has succeeded here, or one with `BEGUN`."""
+    """The last attempt whose migration has succeeded here, or one with `BEGUN` or `GUARDED`."""
     has_workers: bool = False
     is_paused: bool = False
     """Whether a deploy has paused its workers."""

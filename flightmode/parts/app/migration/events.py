@@ -10,7 +10,7 @@ STOPPED: Final = "flightmode has stopped the migration: "
 ABANDONED: Final = "its guard has lost the connection to the database, as in a failover or switchover"
 """The cause of a stop for which the migration is not to blame."""
 UNREPEATABLE: Final = "an interrupted run of it may already have committed"
-"""Begins the cause if `rules/repeat.py` has stopped it."""
+"""Begins the cause if it is not repeated."""
 DEPLOY_AGAIN: Final = "Check `flightmode status`, and deploy again."
 CHECK_FIRST: Final = "Unless the migration is one transaction, check what it has changed. Then deploy again."
 REFUSAL: Final = -1
@@ -86,11 +86,6 @@ def parse_event(line: str) -> MigrationEvent | None:
 def format_stop(cause: str, *advice: str) -> str:
     """Return the last lines of output of a migration that was stopped."""
     return "\n".join((f"\n{STOPPED}{cause}", *advice, ""))
-
-
-def format_unguarded_repeat(reason: str) -> str:
-    """Return those lines for a repeat that is refused, because it would run without a guard."""
-    return format_stop(f"{UNREPEATABLE} a part of its work, and no guard can check a repeat: {reason}", CHECK_FIRST)
 
 
 def find_stop(output: str) -> tuple[str, str] | None:

@@ -21,7 +21,6 @@ from flightmode.parts.app.migration.events import (
     GuardSettings,
     MigrationStopped,
     format_stop,
-    format_unguarded_repeat,
 )
 from flightmode.parts.app.migration.fence import ON_PRIMARY
 from flightmode.parts.app.migration.hold import GuardHold
@@ -101,9 +100,9 @@ class MigrationGuard:
         return status
 
     async def _run_unguarded(self, command: Sequence[str], reason: str) -> int:
-        """Refuse a repeat.  Only PGOPTIONS would make it read-only, and asyncpg ignores that."""
+        """Run the command, unless this is a repeat.  asyncpg would ignore the PGOPTIONS that make one read-only."""
         if self._settings.is_repeat:
-            os.write(1, format_unguarded_repeat(reason).encode())
+            os.write(1, format_stop(f"{UNREPEATABLE} a part of its work, and {reason}", CHECK_FIRST).encode())
             return 1
         self._hold.tell(EventKind.CAUTION, f"{reason}, {_UNGUARDED}")
         return await _run_command(command, self._variables)

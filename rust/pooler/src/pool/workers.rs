@@ -22,7 +22,7 @@ use super::{NodeId, Pool, ServerId};
 
 /// A pool has one spare server for this many of its size, rounded up.
 const SIZE_PER_SPARE: usize = 10;
-/// Workers may always take this many servers at once, or twice as many as they have lately held.
+/// The slow start allows this many servers, or twice as many as workers have lately held.
 const SLOW_START_SERVERS: usize = 4;
 /// How long they must hold that many before the number is doubled.
 const SLOW_START_STEP_S: f64 = 1.0;
@@ -206,8 +206,8 @@ impl WorkerShare {
             self.limit = self.limit.map(|servers| servers + 1);
         }
         self.limit.take_if(|servers| *servers >= size);
-        let tried = SLOW_START_SERVERS.max(2 * ended.worker_peak);
-        self.slow_start = Some(tried.min(self.slow_start.unwrap_or(usize::MAX)));
+        let allowance = SLOW_START_SERVERS.max(2 * ended.worker_peak);
+        self.slow_start = Some(allowance.min(self.slow_start.unwrap_or(usize::MAX)));
     }
 
     /// Updates the pages' usual duration, and returns it.

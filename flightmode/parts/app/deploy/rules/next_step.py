@@ -12,7 +12,6 @@ from typing import Final
 from flightmode.errors import NoEarlierRelease
 from flightmode.model.app.deploy_record import DeployRecord
 from flightmode.parts.app.machines.state import (
-    BEGUN,
     UNFINISHED,
     DeployMachineState,
     Problem,
@@ -265,16 +264,6 @@ def is_unstarted(record: DeployRecord, machines: Sequence[DeployMachineState]) -
     """
     has_passed = any(machine.current == record.target and machine.has_passed for machine in machines)
     return record.target != record.good and not record.is_rollback and not has_passed
-
-
-def has_migration_begun(
-    record: DeployRecord, machines: Sequence[DeployMachineState], inputs: DeployInputs, *, is_continued: bool
-) -> bool:
-    """Whether an earlier run of this deploy's migration may have committed a part of its work."""
-    is_marked = any(machine.migrated == record.attempt + BEGUN for machine in machines)
-    has_switched = any(machine.current == record.target for machine in machines)
-    may_be_marked_elsewhere = is_continued and bool(inputs.left_out) and not has_switched
-    return is_marked or may_be_marked_elsewhere or record.may_be_incompatible
 
 
 def is_schema_incompatible(record: DeployRecord, machines: Sequence[DeployMachineState]) -> bool:

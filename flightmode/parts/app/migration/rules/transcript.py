@@ -16,7 +16,7 @@ LARGEST_BYTES: Final = 16 * 1024 * 1024
 _MESSAGE_BYTES: Final = 200
 """The memory that a recorded message takes besides its body."""
 _QUOTED: Final = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(\$\w*\$).*?\1""", re.DOTALL)
-_ENDS_TRANSACTION: Final = re.compile(r"(^|;)\s*(COMMIT\b|END\s*(TRANSACTION|WORK|AND\b|;|$))", re.IGNORECASE)
+_ENDS_TRANSACTION: Final = re.compile(r"(^|;|\*/)\s*(COMMIT\b|END\s*(TRANSACTION|WORK|AND\b|;|$))", re.IGNORECASE)
 _MAY_COMMIT_INSIDE: Final = re.compile(r"\b(CALL|CONCURRENTLY|VACUUM)\b|\bDO\b.*\bCOMMIT\b", re.IGNORECASE | re.DOTALL)
 """Outside a transaction block, these statements commit parts of their work without saying so."""
 

@@ -243,7 +243,7 @@ async def test_a_migration_that_a_switchover_has_interrupted_is_repeated_with_th
     assert ([is_restricted(command) for command in migrations], site.releases) == ([False, True], ["b", "b"])
 
 
-async def test_a_deploy_that_continues_after_a_reboot_knows_that_its_migration_has_begun(
+async def test_a_deploy_that_continues_after_a_reboot_does_not_repeat_its_migration(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ams = site.hosts["ams"]
@@ -262,9 +262,11 @@ async def test_a_deploy_that_continues_after_a_reboot_knows_that_its_migration_h
     monkeypatch.setattr(ams, "run", reboot_in_migration)
     with pytest.raises(errors.DeployUnfinished):
         await site.deploy("b")
+    with pytest.raises(errors.MigrationFailed, match=UNREPEATABLE):
+        await site.deploy("b")
+    assert (len(migrations), site.releases) == (1, ["a", "a"])
     await site.deploy("b")
-    await site.deploy("c")
-    assert [is_restricted(command) for command in migrations] == [False, True, False]
+    assert [is_restricted(command) for command in migrations] == [False, False]
 
 
 async def test_an_interrupted_first_migration_is_repeated_only_by_a_new_deploy(monkeypatch: pytest.MonkeyPatch) -> None:

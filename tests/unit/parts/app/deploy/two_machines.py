@@ -145,7 +145,7 @@ class Host:
     def _step(self, command: str) -> RemoteCommandResult:
         site = self.site
         # A pattern that begins with `^` is tried at each position of a long script.
-        written = re.search(r"\n\(printf '%s\\n' (?!unfinished|\S+-begun )(.*) > \S+/draft &&", command)
+        written = re.search(r"\n\(printf '%s\\n' (?!unfinished|\S+-(?:begun|guarded) )(.*) > \S+/draft &&", command)
         text = shlex.split(written[1])[0] if written else ""
         if self.workers and RESUME_WORKERS in command:
             self.workers = "installed"

@@ -113,6 +113,12 @@ def test_a_failed_migration_is_not_marked_as_done(machine: Scratch, events: str,
     assert read_markers(machine) == {"migrated": "b.7-begun\n"} | ({"incompatible": "unfinished\n"} if events else {})
 
 
+def test_a_migration_that_fails_after_asking_for_a_hold_is_marked_as_guarded(machine: Scratch) -> None:
+    machine.environment["EVENTS"] = f"{MigrationEvent(EventKind.HOLD, INCOMPATIBLE.text, 1).encode()}\n"
+    assert migrate(machine, build_config("false"))[0] == 1
+    assert read_markers(machine) == {"migrated": "b.7-guarded\n"}
+
+
 def test_a_paused_migration_has_no_lock_timeout_and_counts_as_incompatible(machine: Scratch) -> None:
     config = build_config("echo options: ${PGOPTIONS-}", WITHOUT_ENTRY)
     assert migrate(machine, config, is_paused=True) == (0, "")

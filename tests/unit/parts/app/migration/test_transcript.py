@@ -106,6 +106,7 @@ def test_prepared_statements_are_put_back_as_they_were_before_the_transaction() 
         ("BEGIN;\nALTER TABLE orders DROP note;\ncommit;", True),
         ("ALTER TABLE orders DROP note; END;", True),
         ("END TRANSACTION", True),
+        ("/* a /* nested */ comment */ COMMIT", True),
         ("UPDATE orders SET note = CASE WHEN paid THEN 'a' END", False),
         ("DO $$ BEGIN IF true THEN NULL; END IF; END $$", False),
         ("ALTER TABLE builds ADD commit_hash text", False),
