@@ -135,7 +135,7 @@ def test_a_waiting_worker_gets_a_task_from_any_of_its_queues(cache: RelayedCache
         "ZADD q 1 task",
         "XADD q * a task",
         "MULTI, RPUSH q task, EXEC",
-        "EVAL return(1) 0",
+        "EVAL return(redis.call('RPUSH','q','task')) 0",
         "RPUSH q task, MULTI",
     ],
 )
