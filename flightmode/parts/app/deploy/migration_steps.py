@@ -168,7 +168,7 @@ def _find_pool_size(config: Config) -> int:
     proxy = config.proxy
     database = config.app.database
     overrides = (proxy.users.get(database_owner(config, database)), proxy.databases.get(database))
-    size = next((each.pool_size for each in overrides if each and each.pool_size), proxy.pool_size)
+    size = next((pool.pool_size for pool in overrides if pool and pool.pool_size), proxy.pool_size)
     return size // proxy.shards
 
 

@@ -153,7 +153,7 @@ class MigrationGuard:
             parameters[b"options"] = options
         database = parameters.get(b"database") or parameters.get(b"user", b"")
         server = await self._connect()
-        restriction = RepeatRestriction(all(each.is_active for each in self._restrictions))
+        restriction = RepeatRestriction(all(earlier.is_active for earlier in self._restrictions))
         self._restrictions.append(restriction)
         context = SessionContext(self._hold, restriction, self._wait_for_fence, self._send_cancel, self._wait_for_retry)
         session = MigrationSession(name, client, server, context)

@@ -63,7 +63,8 @@ class RepeatRestriction:
     def choose_setting(self, last_statement: str, status: bytes) -> str:
         """Return what the guard must run before the tool's next request, if anything."""
         if status == messages.IN_BLOCK:
-            return ALLOW_WRITES if self.is_read_only and self._is_new_block(last_statement) else ""
+            is_restricted = self._has_made_read_only and self.is_read_only
+            return ALLOW_WRITES if is_restricted and _ONLY_BEGINS.fullmatch(last_statement) else ""
         if status != messages.IDLE:
             return ""
         if self.is_active:
@@ -72,6 +73,3 @@ class RepeatRestriction:
         must_reset = self._has_made_read_only
         self._has_made_read_only = False
         return END_READ_ONLY if must_reset else ""
-
-    def _is_new_block(self, last_statement: str) -> bool:
-        return self._has_made_read_only and _ONLY_BEGINS.fullmatch(last_statement) is not None
