@@ -86,11 +86,11 @@ def run_cache_server(home: Path, settings: str = "") -> Iterator[CacheServer]:
 
 @dataclass(frozen=True)
 class RelayedCache:
-    """The primary on ams, the replica on fra, three Sentinels, and the relay of ams.  There is no evictor."""
+    """The servers, of which ams has the primary, three Sentinels, and the relay of ams.  There is no evictor."""
 
     config: Config
     home: Path
-    replica: subprocess.Popen[bytes]
+    servers: dict[str, subprocess.Popen[bytes]]
     relay: subprocess.Popen[bytes]
 
     @property
@@ -109,10 +109,10 @@ class RelayedCache:
 
 
 @contextmanager
-def run_relayed_cache(home: Path, workers_parent: str = "") -> Iterator[RelayedCache]:
-    """`workers_parent` is a cgroup that takes the place of the application's slice."""
+def run_relayed_cache(home: Path, workers_parent: str = "", third_kind: str = "witness") -> Iterator[RelayedCache]:
+    """`workers_parent` is a cgroup that takes the place of the application's slice.  `third_kind` is that of wit."""
     ports = "".join(f"{key} = {free_port()}\n" for key in ("port", "server_port", "sentinel_port"))
-    config = parse_config(_TOML + ports)
+    config = parse_config(_TOML.replace("witness", third_kind) + ports)
     primary = ("127.0.0.1", str(config.cache.server_port))
     CertificateAuthority.create("main").save(home / "ca")
     with ExitStack() as stack:
@@ -128,13 +128,19 @@ def run_relayed_cache(home: Path, workers_parent: str = "") -> Iterator[RelayedC
             text = sentinel.read_text().replace(cache.STATE_DIR, ".")
             sentinel.write_text(f"{text}sentinel monitor {cache.GROUP} {' '.join(primary)} 2\n")
         server = ("redis-server", cache.SERVER_CONF, "--unixsocket", "s")
-        start("ams", *server)
-        replica = start("fra", *server, "--replicaof", *primary)
+        replicas = ("fra",) if third_kind == "witness" else ("fra", "wit")
+        servers = {"ams": start("ams", *server)}
+        servers |= {node: start(node, *server, "--replicaof", *primary) for node in replicas}
         for node in config.nodes:
             start(node, "redis-server", cache.SENTINEL_CONF, "--sentinel")
         settings = home / "ams" / cache.RELAY_SETTINGS
         settings.write_text(settings.read_text().replace(f"system.slice/{PRODUCTION.slice}", workers_parent))
-        relayed = RelayedCache(config, home, replica, start("ams", RELAY, "."))
+        relayed = RelayedCache(config, home, servers, start("ams", RELAY, "."))
         with relayed.connect() as client:
-            until_blocking(lambda: client.set("a", 1) and client.wait(1, 100), "a replica", not_yet=redis.RedisError)
+            until_blocking(
+                lambda: client.set("a", 1) and client.wait(len(replicas), 100),
+                "the replicas",
+                equals=len(replicas),
+                not_yet=redis.RedisError,
+            )
         yield relayed

@@ -21,7 +21,7 @@ from flightmode.parts.cache.blocking_connection import encode_command
 from flightmode.parts.cache.local_node import LocalCacheNode
 from flightmode.parts.cache.redis_admin_client import parse_server_info
 from tests.integration.cache_server import RelayedCache, run_relayed_cache
-from tests.wait import NEVER_S, WAIT_S, until_blocking
+from tests.wait import NEVER_S, WAIT_S, until, until_blocking
 
 WORKER = worker_unit("mail")
 COPIES = names.TAKEN_TASKS
@@ -118,6 +118,16 @@ def test_large_values_long_pipelines_and_typed_lines_pass(cache: RelayedCache) -
         assert converse(link) == b":1\r\n*2\r\n$5\r\ntyped\r\n$3\r\na b\r\n"
 
 
+@pytest.mark.slow
+def test_a_pipeline_ends_although_its_client_reads_only_after_it_has_sent_everything(cache: RelayedCache) -> None:
+    value = bytes(4000)
+    with cache.connect() as client, client.pipeline(transaction=False) as pipeline:
+        for _ in range(3000):
+            pipeline.rpush("q", value)
+            pipeline.lpop("q")
+        assert pipeline.execute() == [1, value] * 3000
+
+
 @pytest.mark.slow_but_first
 @pytest.mark.parametrize("queue", ["first", "second"])
 def test_a_waiting_worker_gets_a_task_from_any_of_its_queues(cache: RelayedCache, queue: str) -> None:
@@ -159,6 +169,25 @@ def test_a_task_waits_for_the_replica_but_a_cached_value_does_not(cache: Relayed
         assert producer.recv(1) in b":$+"
 
 
+@pytest.mark.slow
+async def test_each_of_three_servers_has_an_acknowledged_task_and_the_relay_follows_a_failover(tmp_path: Path) -> None:
+    with run_relayed_cache(tmp_path, third_kind="database") as cache, cache.connect() as client:
+        replicas = [cache.connect_directly(node) for node in ("fra", "wit")]
+        for count in range(1, 201):
+            client.lpush("q", "task")
+            assert [replica.llen("q") for replica in replicas] == [count, count]
+        admin = LocalCacheNode(cache.home / "ams").build_client()
+
+        async def count_candidates() -> list[int]:
+            return [len(sentinel.candidates) for sentinel in (await admin.observe_all()).sentinels]
+
+        await until(count_candidates, "each Sentinel knows both replicas", equals=[2, 2, 2])
+        cache.servers["ams"].kill()
+        until_blocking(lambda: client.llen("q"), "a new primary", equals=200, not_yet=redis.ConnectionError)
+        assert client.lpush("q", "new") == 201
+        assert client.brpop("q") == (b"q", b"task")
+
+
 def test_tasks_wait_for_a_silent_replica_only_until_the_sentinels_vouch_for_the_primary(cache: RelayedCache) -> None:
     primary = cache.connect_directly("ams")
 
@@ -168,13 +197,13 @@ def test_tasks_wait_for_a_silent_replica_only_until_the_sentinels_vouch_for_the_
         return primary.info("commandstats").get("cmdstat_wait", {"calls": 0})["calls"]
 
     with cache.connect() as client:
-        cache.replica.send_signal(signal.SIGSTOP)
+        cache.servers["fra"].send_signal(signal.SIGSTOP)
         try:
             assert count_waits_of_a_push() == 1
             # WAIT has timed out by now, so the relay has decided.
             assert count_waits_of_a_push() == 0
         finally:
-            cache.replica.send_signal(signal.SIGCONT)
+            cache.servers["fra"].send_signal(signal.SIGCONT)
         until_blocking(count_waits_of_a_push, "tasks wait again", equals=1)
 
 

@@ -21,8 +21,8 @@ pub enum Expected {
     Pass,
     /// Unless it is an error, hold it and all after it until the next `Confirmation`.
     Hold,
-    /// It is the reply to WAIT for that many replicas.
-    Confirmation(usize),
+    /// It is the reply to WAIT for that many replicas.  Dropping the sender signals that it has come.
+    Confirmation(usize, oneshot::Sender<()>),
     Drop,
     /// Send this error instead.
     Refusal(&'static str),
@@ -91,7 +91,7 @@ impl Output {
                 self.is_held |= !is_error(reply);
                 self.bytes.extend_from_slice(reply);
             }
-            Expected::Confirmation(replica_count) => {
+            Expected::Confirmation(replica_count, _answered) => {
                 let confirmations = reply
                     .strip_prefix(b":")
                     .and_then(|count| parse_word(count.trim_ascii()));
@@ -102,6 +102,11 @@ impl Output {
             }
             Expected::Drop => {}
             Expected::Refusal(error) => self.bytes.extend_from_slice(error.as_bytes()),
+            // Without a login there is no subscription, so the marker is next.  Valkey 9 then doesn't name it.
+            Expected::Marker if reply == b"+RESET\r\n" || reply.starts_with(b"-NOAUTH ") => {
+                expected.push_front(Expected::Drop);
+                self.bytes.extend_from_slice(reply);
+            }
             Expected::Marker => {
                 if !(is_error(reply) && String::from_utf8_lossy(reply).contains(UNKNOWN_COMMAND)) {
                     expected.push_front(Expected::Marker);
@@ -141,7 +146,7 @@ mod tests {
             ("-ERR\r\n", false),
             (":2\r\n", true),
         ] {
-            let mut expected = VecDeque::from([Expected::Hold, Expected::Confirmation(2)]);
+            let mut expected = VecDeque::from([Expected::Hold, Expected::Confirmation(2, oneshot::channel().0)]);
             let mut output = Output::default();
             output.add_reply(b":7\r\n", &mut expected);
             let replication = output.add_reply(reply.as_bytes(), &mut expected);

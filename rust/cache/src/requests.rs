@@ -12,7 +12,7 @@ use flightmode_cgroups::is_tcp_worker;
 use tokio::io::{AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::tcp::ReadHalf;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::commands::{Command, Pop, classify};
 use crate::memory::{self, Step};
@@ -23,6 +23,8 @@ use crate::watch::Watch;
 const TAKE_SCRIPT: &[u8] = include_bytes!("take.lua");
 /// If the replicas don't confirm by then, `Watch::wait_until_safe` decides.
 const WAIT_MS: &[u8] = b"500";
+/// How long further commands are kept back for the answer to a WAIT.  It is late if the client does not read.
+const WAIT_ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// The time that a worker has to record a task, before its copy is released.  A failure meanwhile repeats the task.
 const RELEASE_AFTER: Duration = Duration::from_secs(2);
 /// BLMOVE watches only one list, the one that had the last element.  The others are polled at this interval.
@@ -133,7 +135,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
             (Command::Nothing, _) => self.output.extend_from_slice(message),
             (Command::ClientReply, _) => self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Refusal(NEEDS_REPLIES)),
             (Command::Reset, _) | (Command::Subscription, None) => {
-                self.send_pending_commands();
+                self.send_pending_commands().await?;
                 self.transaction = None;
                 self.output.extend_from_slice(message);
                 self.send_own(&[UNKNOWN_COMMAND.as_bytes()], Expected::Marker);
@@ -153,12 +155,12 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
                 self.send(message, Expected::Pass);
             }
             (Command::Multi, None) => {
-                self.send_wait();
+                self.send_wait().await?;
                 self.transaction = Some(Transaction::AddsNoTask);
                 self.send(message, Expected::Pass);
             }
             (Command::Barrier | Command::Select(_), None) => {
-                self.send_pending_commands();
+                self.send_pending_commands().await?;
                 self.send(message, Expected::Pass);
             }
             (Command::BlockingPop(pop), None) => self.take_element(&pop).await?,
@@ -184,14 +186,25 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     }
 
     /// Sends a WAIT if a reply is held for one.  One WAIT covers all commands that the client has sent together.
-    fn send_wait(&mut self) {
-        if std::mem::take(&mut self.needs_wait) {
-            let replica_count = self.watch.servers.settings.count_replicas();
-            self.send_own(
-                &[b"WAIT", replica_count.to_string().as_bytes(), WAIT_MS],
-                Expected::Confirmation(replica_count),
-            );
+    ///
+    /// Valkey 9.0 and 9.1 hang if they read a part of the next command with it, so that command awaits the answer.
+    async fn send_wait(&mut self) -> io::Result<()> {
+        if !std::mem::take(&mut self.needs_wait) {
+            return Ok(());
         }
+        let is_wait = |expected: &Expected| matches!(expected, Expected::Confirmation(..));
+        let is_last_answer_late = self.expected.borrow().iter().any(is_wait);
+        let replica_count = self.watch.servers.settings.count_replicas();
+        let (sender, answered) = oneshot::channel();
+        self.send_own(
+            &[b"WAIT", replica_count.to_string().as_bytes(), WAIT_MS],
+            Expected::Confirmation(replica_count, sender),
+        );
+        self.write_output().await?;
+        if !is_last_answer_late {
+            drop(timeout(WAIT_ANSWERED_WITHIN, answered).await);
+        }
+        Ok(())
     }
 
     fn release_copy(&mut self) {
@@ -202,15 +215,19 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     }
 
     /// Sends the release and the WAIT now, before a command that may block them or change the database.
-    fn send_pending_commands(&mut self) {
+    async fn send_pending_commands(&mut self) -> io::Result<()> {
         if self.transaction.is_none() {
             self.release_copy();
         }
-        self.send_wait();
+        self.send_wait().await
     }
 
     async fn flush(&mut self) -> io::Result<()> {
-        self.send_wait();
+        self.send_wait().await?;
+        self.write_output().await
+    }
+
+    async fn write_output(&mut self) -> io::Result<()> {
         self.server.write_all(&self.output).await?;
         self.output.clear();
         self.output.shrink_to(USUAL_BYTES);
@@ -226,7 +243,8 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
         if memory::has_ample_room(self.watch, size_bytes) {
             return Ok(true);
         }
-        self.flush().await?;
+        // The primary must have the earlier tasks when it reports its memory.  They can still share one WAIT.
+        self.write_output().await?;
         Ok(memory::wait_for_room(self.watch, step, self.is_worker, size_bytes).await)
     }
 
@@ -235,7 +253,7 @@ impl<'a, Server: AsyncWrite + Unpin> Requests<'a, Server> {
     }
 
     async fn take_element(&mut self, pop: &Pop<'_>) -> io::Result<()> {
-        self.send_wait();
+        self.send_wait().await?;
         // The script releases the previous copy before it takes a task.
         self.release_at = None;
         let deadline = pop.timeout.and_then(|timeout| Instant::now().checked_add(timeout));

@@ -89,6 +89,9 @@ maxmemory {table.memory_mb}mb
 maxmemory-policy noeviction
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
 client-output-buffer-limit replica {replica_buffer_mb(table.memory_mb or 0)}mb 0 0
+# These two use the memory that workers need to drain a full queue.  Valkey's default backlog is 10 MB.
+repl-backlog-size 1mb
+latency-tracking no
 repl-diskless-sync-delay 0
 save ""
 appendonly yes
