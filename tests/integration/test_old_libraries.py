@@ -1,4 +1,4 @@
-"""The manual's queue and cache libraries, in old versions, against a real Redis with the rights that ship.
+"""The manual's queue and cache libraries, in old versions, through the relay to a real Redis with the rights that ship.
 
 A library may swallow a refusal.  So the server's ACL LOG judges too.
 """
@@ -13,10 +13,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from bench.harness.ports import free_port
-from flightmode.model.app.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.model.app.cache import APP, QUEUE, QUEUE_DATABASE
 from flightmode.parts.cache.provision.credentials import account_password
-from tests.integration.cache_server import CacheServer, run_cache_server
+from tests.integration.cache_server import CacheServer, RelayedCache, run_cache_server, run_relayed_cache
 from tests.integration.old_libraries_setup import OLD_PYTHON, PROGRAMS, install_old_libraries, install_pins
 from tests.integration.server_dirs import room
 from tests.wait import until_blocking
@@ -44,6 +43,12 @@ def server() -> Iterator[CacheServer]:
         yield made
 
 
+@pytest.fixture
+def cache() -> Iterator[RelayedCache]:
+    with room("fm-cache-") as home, run_relayed_cache(home) as made:
+        yield made
+
+
 @contextmanager
 def run_module(command: str, home: Path, variables: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
     """With -S, it can't import the tests' newer packages."""
@@ -59,18 +64,16 @@ def run_module(command: str, home: Path, variables: dict[str, str]) -> Iterator[
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("case", [*WORKERS, "rq==1.16.2", "rq==2.6.0"])
-def test_an_old_library_does_its_work_and_is_refused_nothing(server: CacheServer, tmp_path: Path, case: str) -> None:
-    name, port = case.partition("==")[0], free_port()
+def test_an_old_library_does_its_work_and_is_refused_nothing(cache: RelayedCache, tmp_path: Path, case: str) -> None:
+    name = case.partition("==")[0]
     paths = [] if case == name else [install_pins([case])]
     paths += [install_old_libraries(), PROGRAMS]
     user, database = (QUEUE, QUEUE_DATABASE) if WORKERS[name] else (APP, 0)
-    url = f"redis://{user}:{account_password(server.home, APP)}@127.0.0.1:{port}/{database}"
+    url = f"redis://{user}:{account_password(cache.home, APP)}@127.0.0.1:{cache.config.cache.port}/{database}"
     variables = {"URL": url, "RQ_REDIS_URL": url, "PYTHONPATH": os.pathsep.join(map(str, paths))}
     if name == "django_q":
         variables["DJANGO_SETTINGS_MODULE"] = "with_django_q"
-    with server.connect(account=NODE) as admin, ExitStack() as stack:
-        # This port takes the place of the local address.
-        admin.config_set("port", port)
+    with cache.connect_directly("ams") as admin, ExitStack() as stack:
         commands = (f"with_{name}", *WORKERS[name])
         client, *workers = (stack.enter_context(run_module(each, tmp_path, variables)) for each in commands)
 
