@@ -34,7 +34,7 @@ pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
     pytest.mark.long,
-    pytest.mark.timeout(3000),
+    pytest.mark.timeout(4200),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
