@@ -3,6 +3,7 @@
 import argparse
 import os
 import random
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.harness.scratch import in_memory
+from flightmode.health.node_checks import judge_free_space
 from flightmode.signals import reset_signals
 from tests.tiers import changes, durations, release, resumable, seeds, shards, subjects
 from tests.tiers.checkout import git, imports_from, resolve_commit
@@ -25,6 +27,8 @@ REPORTS = ROOT / ".flightmode" / "tests"
 _RECENT_COMMITS = 10
 _INTERRUPTED = 2
 _NO_TESTS = 5
+_HOSTS_DISK = "/var/tmp"
+_HOSTS_NEED_GB = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +146,10 @@ def main(argv: Sequence[str]) -> int:
 def _judge_commit(*, is_release: bool, shard: shards.Shard | None, since: str | None) -> int:
     if not imports_from(ROOT, "flightmode"):
         sys.exit(f"Python does not find flightmode in {ROOT}. Unset PYTHONPATH, or run ./dev clean --all.")
+    # The hosts share this disk, and a cluster that warns of it never becomes green.
+    disk = shutil.disk_usage(_HOSTS_DISK)
+    if judge_free_space("", (disk.free - _HOSTS_NEED_GB * 1e9) / disk.total).is_concern:
+        sys.exit(f"The hosts need a fifth of the disk of {_HOSTS_DISK} free, and {_HOSTS_NEED_GB} GB more. Make room.")
     arguments = {part.name: part.arguments for part in (RELEASE_PARTS if is_release else ALL_PARTS)}
     return resumable.run_all(arguments, ROOT, REPORTS, shard=shard, since=since, is_release=is_release)
 
