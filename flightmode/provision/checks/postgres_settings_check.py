@@ -44,7 +44,8 @@ async def find_rejected_settings(
 
     Raises HostUnreachable.
     """
-    there = f"postgresql-{config.cluster.postgres_major}" in facts.packages
+    # A server that is adopted may have PostgreSQL without Python.
+    there = {f"postgresql-{config.cluster.postgres_major}", "python3"} <= facts.packages
     # Data of another major are refused by themselves, and would fail any settings.
     reads_data = facts.serves is None or facts.serves[0] == str(config.cluster.postgres_major)
     if not (there and reads_data and is_db_config_changing(wanted, facts)):

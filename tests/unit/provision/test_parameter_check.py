@@ -107,4 +107,6 @@ async def test_a_host_with_postgres_is_asked_before_anything_is_planned() -> Non
     assert told == ["[postgres.parameters]: huge_pages: none are there"]
     bare = replace(edited, packages=frozenset())
     assert await find_rejected_settings(config, wanted, bare, host) == []
+    without_python = replace(edited, packages=edited.packages - {"python3"})
+    assert await find_rejected_settings(config, wanted, without_python, host) == []
     assert host.asked == [dry_run_command(config)]
