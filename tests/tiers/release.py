@@ -18,21 +18,21 @@ _REBOOTS = f"{_HOSTS}test_reboots.py::test_any_two_nodes_and_the_applications_ma
 _POWER_CUTS = f"{_HOSTS}test_power_cuts.py::test_a_new_cluster_survives_cuts_in_its_first_provision_and_deploy"
 
 TESTS = (
-    f"{_HOSTS}test_backup_gaps.py::test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed",
-    _REBOOTS,
-    _POWER_CUTS,
-    f"{_HOSTS}test_bad_night.py::test_a_dropped_table_comes_back",
-    f"{_HOSTS}test_all_is_lost.py::test_a_new_cluster_has_every_row_that_was_stored",
     f"{_HOSTS}test_adopt.py::test_a_server_with_rows_becomes_a_cluster_with_one_restart",
-    _TWO_FAILURES,
     f"{_HOSTS}test_one_command.py::test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_primary",
     f"{_HOSTS}test_four_commands.py::test_a_project_gets_to_https_then_a_new_password_and_a_new_machine",
-    UPGRADE,
+    _TWO_FAILURES,
     f"{_HOSTS}test_web_traffic.py::test_customers_are_served_through_a_move_a_power_loss_and_reboots",
     _THREE_SERVERS,
+    UPGRADE,
     f"{_HOSTS}test_releases.py::test_the_cluster_carries_out_releases_and_takes_a_bad_one_back",
+    _REBOOTS,
+    _POWER_CUTS,
+    f"{_HOSTS}test_backup_gaps.py::test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed",
+    f"{_HOSTS}test_bad_night.py::test_a_dropped_table_comes_back",
+    f"{_HOSTS}test_all_is_lost.py::test_a_new_cluster_has_every_row_that_was_stored",
 )
-"""The shortest come first, so that most of them have a result early."""
+"""Those that changes break most often come first."""
 
 _SCENARIOS = "tests/simulation/test_scenarios.py::"
 _RECOVERY = "tests/unit/decide/recovery/"
