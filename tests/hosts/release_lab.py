@@ -228,7 +228,11 @@ class ReleaseLab:
             return answer.status, answer.read()
 
     def read_record(self, node: str = "ams") -> ReleasesRecord:
-        _, body = self.ask_api(node, PATH, pair=self.me.home / "operator" / "client")
+        """Ask again after a 503: on a busy machine, etcd can miss the API's deadline."""
+        pair = self.me.home / "operator" / "client"
+        _, body = until_blocking(
+            lambda: self.ask_api(node, PATH, pair=pair), "etcd answers", holds=lambda answer: answer[0] != 503
+        )
         return codec.load(ReleasesOverview, body).record
 
     def read_deputy_buttons(self) -> dict[str, dict[str, Any]]:
